@@ -45,6 +45,18 @@ def grown(nodes):
     return [*old, *new], values
 
 
+def with_lost_disk(nodes, stores):
+    """Return two stopped racks with external datastores. The first has lost its data_dir after the change."""
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers_of(stores[0]), **CONF)
+    fill(first, 10)
+    (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers_of(stores[1]))
+    change(first, add=[second])
+    for node in first, second:
+        node.stop()
+    damage.lose_disk(first)
+    return first, second
+
+
 def set_aside_at(node):
     return b"".join(path.read_bytes() for path in damage.data_dir(node).glob("set-aside*"))
 
@@ -79,13 +91,7 @@ def test_a_node_saves_the_writes_that_it_takes_before_it_learns_of_the_change(no
 
 @pytest.mark.parametrize("has_other_keys", [False, True])
 def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, has_other_keys):
-    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers_of(stores[0]), **CONF)
-    fill(first, 10)
-    (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers_of(stores[1]))
-    change(first, add=[second])
-    for node in first, second:
-        node.stop()
-    damage.lose_disk(first)
+    first, second = with_lost_disk(nodes, stores)
     if has_other_keys:
         call(stores[2], "set", "other", "v")
     first.conf["servers"] = servers_of(stores[2])
@@ -103,13 +109,7 @@ def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, h
 
 
 def test_no_replica_continues_from_a_position_that_it_has_written_behind(nodes, stores):
-    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers_of(stores[0]), **CONF)
-    fill(first, 10)
-    (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers_of(stores[1]))
-    change(first, add=[second])
-    for node in first, second:
-        node.stop()
-    damage.lose_disk(first)
+    first, second = with_lost_disk(nodes, stores)
     first.start()
     assert first.call("set", "late", "v") == b"OK"
     first.restart()
