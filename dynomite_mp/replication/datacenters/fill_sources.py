@@ -187,7 +187,8 @@ class FillSources:
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
         if shards := [one.remote.shard for one in self._awaited if one in away]:
             return self._without_majority(shards, is_partial=is_partial)
-        if is_partial and all(one.status or one in away for one in self._shippers):
+        is_unfinished = is_partial or (is_outdated and old_keys.is_part_of_fill(self._copy.origins))
+        if is_unfinished and all(one.status or one in away for one in self._shippers):
             reason = "its full sync is unfinished, and no reachable datacenter is known to have the keys of its source"
             gives_up = f"the keys that neither it nor a serving datacenter has{PART_COSTS}"
             return Diagnosis(reason, absent, [Choice(gives_up, leader=self._env.me)])

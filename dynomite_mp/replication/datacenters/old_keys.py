@@ -4,7 +4,8 @@
     one has, and it has all writes of that log             a full sync replaces the keys
     one has, and it may be missing writes of the keys      an operator decides
 
-In the first row, the remains of an unfinished sync are added last, so that they replace no value of a whole copy.
+In the first row, the remains of an unfinished sync stay only by an operator's order, because they may have a part of a
+transaction. They are added last, so that they replace no value of a whole copy.
 If only some shards of a datacenter have followed the log, the first row applies to the keys of its other shards.
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """
@@ -17,6 +18,8 @@ from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOU
 from dynomite_mp.protocol.log.messages import Contents, Remains, RemoteStatus
 from dynomite_mp.replication.datacenters.origins import (
     MISSED_SWITCH,
+    PART,
+    PART_OF_FILL,
     WRITTEN,
     Slot,
     is_base,
@@ -29,7 +32,6 @@ from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 HELD, HELD_BASE = slot(Slot.HELD), slot(Slot.HELD, 1)
-PART: Final = slot(Slot.PART)
 UNKNOWN: Final = {HELD: UNLIMITED}
 
 
@@ -39,7 +41,7 @@ class OldKeys:
     def __init__(self, copy: LocalCopy, place: int, *, has_generation: bool) -> None:
         self._copy = copy
         self._held = {} if copy.has_position else held_writes(copy, place)
-        self._part = {PART: 1} if copy.remains is Remains.PART else {}
+        self._part = {} if copy.has_position else _unfinished_sync(copy)
         # At a cluster's first start, the other datacenters may not be running yet.
         self.may_be_first = self._held == UNKNOWN and not has_generation
         self.last_write = 0 if self._held == UNKNOWN else self._held.get(HELD, 0)
@@ -53,14 +55,27 @@ class OldKeys:
         return {slot(Slot.FILL): 1, **held, **self._part}
 
 
+def _unfinished_sync(copy: LocalCopy) -> dict[int, int]:
+    """Return origins that say whether the keys are the remains of a sync. The log must not have begun anew."""
+    newest = next(map(entry_of, copy.log.read(copy.log.last, 0)), None)
+    if newest is not None and PART in newest.seen and copy.datastore.flush_rules is None:
+        return {PART: PART_OF_FILL}
+    return {PART: 1} if copy.remains is Remains.PART else {}
+
+
+def is_part_of_fill(own: Mapping[int, int]) -> bool:
+    """Return whether the keys need an operator to stay. The remains of a sync within the datacenter have had one."""
+    return own.get(PART) == PART_OF_FILL
+
+
 def is_deciding(status: RemoteStatus) -> bool:
     return status.is_filling and HELD in status.origins
 
 
 def must_wait(own: Mapping[int, int], others: Iterable[RemoteStatus]) -> bool:
-    """Return whether the keys are from an unfinished sync, and a shard with a whole copy has not decided yet."""
+    """Return whether the keys are from an unfinished sync, and wait for an operator or for a whole copy's decision."""
     whole = (one.origins for one in others if not (PART in one.origins or slot(Slot.COPIED) in one.origins))
-    return PART in own and any(origins.get(slot(Slot.FILL), 0) % 2 for origins in whole)
+    return is_part_of_fill(own) or (PART in own and any(origins.get(slot(Slot.FILL), 0) % 2 for origins in whole))
 
 
 def had_log(origins: Mapping[int, int]) -> bool:

@@ -63,7 +63,8 @@ class Slot(IntEnum):
     EXPIRED = 22  # the last entry that has accepted an early expiry, or the loss of all items of a cache;
     # of a place: the last one that it was scanned for
     OFFSET = 23  # only in Entry.seen, of Limits.machine_boot; see deadlines.py
-    PART = 24  # 1 if the keys without a position are the remains of an unfinished sync
+    PART = 24  # the keys without a position are the remains of an unfinished sync: 1, or PART_OF_FILL;
+    # in Entry.seen: PART_OF_FILL while the shard has only a part of another datacenter's keys
     UNNAMED = 25  # the last entry with a page that has raised a copied floor; with 1, that page's clock
 
 
@@ -98,6 +99,8 @@ def slot(kind: Slot, *of: int) -> int:
 
 
 HAS_RANGES, WRITTEN = slot(Slot.RANGE), slot(Slot.WRITTEN)
+FILL, COPIED, PART = slot(Slot.FILL), slot(Slot.COPIED), slot(Slot.PART)
+PART_OF_FILL: Final = 2  # of a full sync from another datacenter
 UNNAMED_SEQ, UNNAMED_CLOCK = slot(Slot.UNNAMED), slot(Slot.UNNAMED, 1)
 
 

@@ -83,7 +83,6 @@ class LocalCopy:
         self.cluster: bytes | None = None  # see Record
         self.expiry_doubts = 0  # counts the reasons for `expired_ms`
         self.expires_early = 0  # at the last reading of the datastore's clock, so a reload would be in vain
-        self.may_be_outdated = False  # the datastore may be older than the shard, and so have keys of other shards
         self.other_shards: Collection[str] = ()  # of its datacenter, which this node has no replica of
         self.before_replay: Callable[[Sequence[Entry]], Job[None]] = lambda _: datastore.pause()  # if not committed
         self.on_strays: Callable[[Sequence[bytes]], None] = lambda _: None  # of a journal; see strays.py
@@ -138,7 +137,7 @@ class LocalCopy:
         """Start anew, for a log that this replica has not been part of."""
         assert self.contents is Contents.LOST and not self.remains
         self.log.reset([], 0)
-        self.ballot, self.commit, self.origins = Ballot(), 0, {}
+        self.ballot, self.commit, self.origins = Ballot(may_be_outdated=self.ballot.may_be_outdated), 0, {}
         self.store_ballot(self.ballot)
 
     # ---- what it holds
@@ -329,7 +328,8 @@ class LocalCopy:
         is_ahead = ORIGINS in self.dirty or ALL_KEYS in self.dirty or self.remains is Remains.KEYS
         self.unlogged = last_of_each_key(record.overwrites) if record is not None and is_ahead else []
         self.commit, self._has_read_record = min(self.commit, self.log.last), True
-        self.may_be_outdated |= bool(self.remains) or (record is None and self._later_logs.has_earlier)
+        if self.remains or (record is None and self._later_logs.has_earlier):
+            self.promise(may_be_outdated=True)
         if self._has_other_address and self._misses_acknowledged:
             log.warning("shard %s: `servers` has changed, and this datastore lacks the replica's writes", self.name)
             self.promise(has_other_datastore=True)

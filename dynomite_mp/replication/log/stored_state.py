@@ -137,6 +137,8 @@ class Ballot:
     """The origin of its last hand-over, and the last entry that a leader may have under that origin."""
     had_lost_writes: bool = False
     """The log of its keys before a topology change had lost writes, and no operator has taken note."""
+    may_be_outdated: bool = False
+    """The datastore may be older than the shard, and so have keys of other shards. A new record hides that."""
 
     @property
     def reports_loss(self) -> bool:

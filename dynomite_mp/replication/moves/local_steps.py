@@ -202,22 +202,25 @@ class LocalSteps:
             last writes has it again."""
             is_gone = yield from replica.copy.datastore.missing([RESERVED + NAME.encode()])
             stored = self._store.stored
-            if stored.map is not None and not self.is_active:
-                replica.copy.may_be_outdated |= not is_gone or bool(self.former_shards(stored.map, stored.id))
+            if stored.map and not self.is_active and (not is_gone or self.former_shards(stored.map, stored.id)):
+                replica.copy.promise(may_be_outdated=True)
 
         node = self._host.log
         if node is not None and node.connection != self._connection and not self.is_active:
             self._connection = node.connection
             for replica in self._replicas[:1]:
                 replica.add_task(look(replica))
-        outdated = [replica.copy for replica in self._replicas if replica.copy.may_be_outdated]
+        outdated = [replica.copy for replica in self._replicas if replica.copy.ballot.may_be_outdated]
         if not outdated or self._takes_part or self._job is not None:  # a job relies on `held` until it ends
             return
         stored = replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True)
         if self._store.save(stored):
             self._cleaning = self._returning = None
-            for copy in outdated:
-                copy.may_be_outdated = False
+            try:
+                for copy in outdated:
+                    copy.promise(may_be_outdated=False)
+            except OSError as failure:
+                self._trouble = f"a ballot cannot be stored: {failure.strerror}; check the disk of data_dir"
 
     def restrain(self) -> None:
         """Hold requests and freeze replicas as the map demands. A new log needs this before its first turn."""
@@ -377,8 +380,8 @@ class LocalSteps:
             datastore = self._host.datastore(NAME, ranges)
             self._cleaning = datastore, 0
             if (yield from datastore.open()) is not None and self._replicas and self._has_new_data_dir(cluster_map):
-                self._cleaning, self._replicas[0].copy.may_be_outdated = None, True
-                return
+                self._cleaning = None
+                return self._replicas[0].copy.promise(may_be_outdated=True)
             if self._store.stored.awaits_others:  # so that a snapshot from this wait shows its leftovers too
                 return (yield from datastore.save(new_record(self._host)))
         store, cursor = self._cleaning

@@ -31,6 +31,8 @@ SEEDS = {
     "two empty datacenters wait for each other, and one has a partly synced follower": 2169,
     "only a checkpoint has a write, and a copy of all keys meets a later one": 4148,
     "a restored replica has the prepared id of a log that has begun under another": 4686,
+    "a shard loses its position during its fill, and all other machines are lost": 3679,
+    "a node is restored to the moment after it has found its datastore outdated": 4521,
 }
 
 

@@ -56,7 +56,7 @@ def test_the_keys_return_from_a_former_owner_whose_datastore_has_lost_its_last_w
     start = FAULTS["new_machine"](world, new)
     world.run(1)
     (replica,) = old.node.replicas.values()
-    replica.copy.may_be_outdated = True  # as when its datastore has lost the first record
+    replica.copy.promise(may_be_outdated=True)  # as when its datastore has lost the first record
     world.run(3)
     start()
     world.run(10)
