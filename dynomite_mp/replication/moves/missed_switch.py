@@ -73,8 +73,10 @@ from dynomite_mp.replication.log.stored_state import ballot_in, record_in
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.merging import Sender, first_clock, first_named_clock, leaders_of, reading_time_ms
+from dynomite_mp.replication.moves.next_logs import current_log_id
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, common, union, without
+from dynomite_mp.replication.moves.restored_files import BESIDE_OTHERS, SAVES_VALUES, claim_keys
 from dynomite_mp.replication.moves.written_keys import WrittenKeys
 from dynomite_mp.replication.pager import PAGE_KEYS_FIRST
 
@@ -82,10 +84,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 PAGE_BYTES: Final = 128 << 10
 ROWS_AT_ONCE: Final = 100
-SAVES_VALUES: Final = "saves-values"
-"""A former shard has a file of this name if it had no log, or if the cluster has undone the switch to it."""
-BESIDE_OTHERS: Final = b"beside others"
-"""The content of that file if some keys may be foreign. The node then deletes none of them."""
 
 
 class Part(NamedTuple):
@@ -184,7 +182,7 @@ class OldWrites:
         self.sender = sender
         self._is_cache = is_cache
         self._host = host
-        self._map = cluster_map
+        self._map, self._me = cluster_map, me
         self._datacenter = node.dc if node else ""
         self._former = former
         self._saves_values = any(host.disk(name).load(SAVES_VALUES) for name in former)
@@ -206,6 +204,8 @@ class OldWrites:
     # ---- collecting
 
     def collect(self) -> Job[None]:
+        if self.is_beside_others:
+            yield from self._claim_keys()
         self._has_position = yield from self._open()
         self._file.reset(0)
         for name in () if self._saves_values else self._former:
@@ -224,6 +224,13 @@ class OldWrites:
             yield from self._set_aside_values(sorted(written.undated.union(written.received)))
         for name in () if self._saves_values and self._is_cache else self._former:
             yield from self._collect_outbox(name)
+
+    def _claim_keys(self) -> Job[None]:
+        """Count all keys as the cluster's if the datastore has a position of its present logs."""
+        records = map(record_in, (yield from self._store.positions()).values())
+        if any(one and one.log_id == current_log_id(self._map) for one in records):
+            claim_keys(self._host, self._map.layout.shards_at(self._me), self._former)
+            self.is_beside_others = False
 
     def _collect_outbox(self, name: str) -> Job[None]:
         """A node also has outboxes for the shards of which it has no log."""

@@ -377,9 +377,9 @@ class Mover:
             try:
                 if note_missed_switch(self._host, stored, before.layout, after, me, is_cache=self._limits.is_cache):
                     kept = replace(kept, old_writes=OldWritesStep.COLLECT)
-            except OSError:  # its keys count as foreign then. A node without a log still serves, so it tries again
-                if not before.layout.has_log:
-                    return
+            except OSError as failure:  # without those files, a sync could delete unsaved writes
+                self.store.note_failure(failure)
+                return
         if not self.store.save(kept):
             return
         self.last_pause = next((f"{before.participants[one].address}: {why}" for one, why in obstacles.items()), "")

@@ -127,12 +127,15 @@ class MapStore:
             if stored != self.stored:
                 self._write(stored)
         except OSError as failure:
-            if not self._has_failed:
-                log.error("the cluster map cannot be written: %s; check the disk of data_dir", failure.strerror)
-            self._has_failed = True
+            self.note_failure(failure)
             return False
         self.stored, self._has_failed = stored, False
         return True
+
+    def note_failure(self, failure: OSError) -> None:
+        if not self._has_failed:
+            log.error("the cluster map cannot be written: %s; check the disk of data_dir", failure.strerror)
+        self._has_failed = True
 
 
 class MoveHost(Protocol):

@@ -7,21 +7,26 @@ them.
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from typing import Final
 
 from dynomite_mp.protocol.log.entries import RESET, START, entry_of
 from dynomite_mp.protocol.log.messages import Contents
 from dynomite_mp.replication.datacenters.old_keys import had_log
-from dynomite_mp.replication.datacenters.origins import Slot, is_base, remote_origins, slot
+from dynomite_mp.replication.datacenters.origins import MISSED_SWITCH, Slot, is_base, remote_origins, slot
 from dynomite_mp.replication.log.checksums import unsealed
 from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout
-from dynomite_mp.replication.moves.missed_switch import BESIDE_OTHERS, SAVES_VALUES
 from dynomite_mp.replication.moves.next_logs import current_log_id, last_clock, missed_ballot
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored, UnloggedKeys
 
 log = logging.getLogger("dynomite_mp.io")
+
+SAVES_VALUES: Final = "saves-values"
+"""A former shard has a file of this name if it had no log, or if the cluster has undone the switch to it."""
+OWN, BESIDE_OTHERS = b"own", b"beside others"
+"""The contents of that file. With BESIDE_OTHERS, some keys may be foreign, so the node deletes none of them."""
 
 
 def has_copied_files(host: MoveHost) -> bool:
@@ -79,9 +84,18 @@ def _note_undone_switch(host: MoveHost, former: Sequence[Shard], shards: Sequenc
     return True
 
 
-def _mark_values(host: MoveHost, shards: Iterable[Shard], content: bytes = b"own") -> None:
+def _mark_values(host: MoveHost, shards: Iterable[Shard], content: bytes = OWN) -> None:
     for shard in shards:
         host.disk(shard.name).save(SAVES_VALUES, content, sync=True)
+
+
+def claim_keys(host: MoveHost, shards: Sequence[Shard], former: Iterable[str]) -> None:
+    """Record that keys with BESIDE_OTHERS are this cluster's after all. The replicas must be frozen. Raise OSError."""
+    for replica in host.log.replicas.values() if host.log is not None else ():
+        replica.copy.promise(floor=max(replica.copy.ballot.floor, MISSED_SWITCH))
+    _mark_missed(host.disk(shard.name) for shard in shards)
+    for disk in (one for one in map(host.disk, former) if one.load(SAVES_VALUES)):
+        disk.save(SAVES_VALUES, OWN, sync=True)
 
 
 def _has_met_others(replica: Replica) -> bool:

@@ -114,8 +114,9 @@ def test_no_replica_continues_from_a_position_that_it_has_written_behind(nodes, 
     assert first.call("set", "late", "v") == b"OK"
     first.restart()
     second.start(wait=False)
-    wait_for(lambda: "not from this cluster" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
-    assert b"late" in set_aside_at(first)
+    wait_for(lambda: b"late" in set_aside_at(first), 30)
+    wait_for(lambda: call(stores[0], "mget", "late", "filler:0") == [None, b"value:0"], 30)
+    wait_stable(first, 30)
 
 
 def test_a_lost_node_leaves_the_log_if_the_others_have_undone_the_change(nodes):
