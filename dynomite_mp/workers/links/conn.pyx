@@ -934,6 +934,8 @@ cdef class Timer(Conn):
     def every(self, uint32_t period_ms):
         """Call `on_expiry()` with this period from now on. A period of 0 stops the timer."""
         cdef itimerspec spec
+        if self.fd < 0:     # closing the other connections can still queue requests
+            return
         spec.it_value.tv_sec = period_ms // 1000
         spec.it_value.tv_nsec = period_ms % 1000 * 1000000
         spec.it_interval = spec.it_value
