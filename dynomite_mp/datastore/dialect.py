@@ -104,8 +104,8 @@ class Dialect(Protocol):
     def shortcoming(self) -> Question[str]:
         """Describe what makes this datastore unsuitable for a node, or return ""."""
 
-    def stored_positions(self) -> Question[list[bytes]]:
-        """Return some records of the replication log, of any shards. Return none if the datastore has or shows none."""
+    def stored_positions(self) -> Question[dict[bytes, bytes]]:
+        """Return some records of the replication log by name, of any shards. The datastore may show none."""
 
     def ignores_databases(self) -> Question[bool]:
         """Whether the datastore accepts the choice of any database and stays in database 0, as Kvrocks does."""

@@ -146,13 +146,15 @@ class Memcache:
         told = yield from statistics(b" settings")
         return "; ".join(why for name, why in NEEDED_SETTINGS.items() if told.get(name) == b"no")
 
-    def stored_positions(self) -> Question[list[bytes]]:
+    def stored_positions(self) -> Question[dict[bytes, bytes]]:
         settings = yield from statistics(b" settings")
         if b"no" in (settings.get(b"lru_crawler"), settings.get(b"dump_enabled")) or not (yield from self.count()):
-            return []
+            return {}
         keys = [unquote_to_bytes(bytes(one)) for one in LISTED_RECORD.findall((yield from self._listing()))]
         replies = (yield Requests([items.peek(key) for key in keys], len(keys))) if keys else []
-        return [item.value[: item.flags] for reply in replies if (item := items.item_in(reply, 0))]
+        names = (key.removeprefix(RESERVED).removesuffix(b" record") for key in keys)
+        found = zip(names, (items.item_in(reply, 0) for reply in replies), strict=True)
+        return {name: item.value[: item.flags] for name, item in found if item}
 
     def count(self) -> Question[int]:
         return int((yield from statistics())[b"curr_items"])

@@ -164,13 +164,15 @@ class Redis:
             return TEXT_CURSORS if cursors == [NUMERIC_CURSORS.encode(), b"no"] else ""
         return f"it is Redis {version}; several racks need Redis {'.'.join(map(str, OLDEST))} or Valkey"
 
-    def stored_positions(self) -> Question[list[bytes]]:
+    def stored_positions(self) -> Question[dict[bytes, bytes]]:
         cursor = b"0"
         while True:
             (page,) = yield from ask_all([("SCAN", cursor, "MATCH", RESERVED + b"*", "COUNT", CHUNK)])
             cursor, keys = page if isinstance(page, list) else (b"0", ())
             values = yield from ask_all([("GET", key) for key in keys])
-            if (found := [record_in(one, bool) for one in values if isinstance(one, bytes)]) or cursor == b"0":
+            pairs = ((key.removeprefix(RESERVED), one) for key, one in zip(keys, values, strict=True))
+            found = {name: record_in(one, bool) for name, one in pairs if isinstance(one, bytes)}
+            if found or cursor == b"0":
                 return found
 
     def ignores_databases(self) -> Question[bool]:

@@ -21,6 +21,7 @@ from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
@@ -66,8 +67,9 @@ class FillSources:
 
     def is_as_new(self, source: Shipper, status: RemoteStatus) -> bool:
         """Return whether the source has all writes that the keys without a position may have."""
-        vector = self._positions.shared(source.remote.place, status.origins, source.remote.place)
-        return self._has_held_writes(status) and old_keys.has_merged_writes(vector, self._copy.origins)
+        place = source.remote.place
+        vector = {**self._positions.shared(place, status.origins, place), status.origin: UNLIMITED}
+        return self._has_held_writes(status) and old_keys.has_merged_writes(vector, place, self._copy.origins)
 
     def merged_before(self, *, is_chosen: bool) -> dict[int, int]:
         """Return the origins that say which entries the keys may already have, if they stay without a position.

@@ -10,12 +10,14 @@ If only some shards of a datacenter have followed the log, the first row applies
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOURCE, WRITES, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains, RemoteStatus
+from dynomite_mp.replication.datacenters.marks import covers
 from dynomite_mp.replication.datacenters.origins import (
     MISSED_SWITCH,
     PART,
@@ -97,8 +99,11 @@ def held_writes(copy: LocalCopy, place: int) -> dict[int, int]:
     number = copy.log.number_of(newest.seq)
     has_writes = any(one[WRITES] and one[SOURCE] not in (FROM_REMOTE, FROM_REMOTE_VALUE) for one in newest.operations)
     held = number if has_writes else newest.seen.get(WRITTEN, number)
-    merged = {slot(Slot.HELD, one, 1): last for one, last in remote_origins(newest.seen).items()}
-    return {HELD: held, HELD_BASE: _last_base(newest.seen, place), **merged}
+    seen = newest.seen
+    merged = {one: max(last, seen.get(slot(Slot.COPIED, one), 0)) for one, last in remote_origins(seen).items()}
+    counts = Counter(slot(Slot.HELD, place_of(one), 2) for one, last in merged.items() if last and not is_base(last))
+    origins = {slot(Slot.HELD, one, 1): last for one, last in merged.items()}
+    return {HELD: held, HELD_BASE: _last_base(seen, place), **origins, **counts}
 
 
 def _last_base(origins: Mapping[int, int], place: int) -> int:
@@ -118,6 +123,9 @@ def has_held_writes(theirs: Mapping[int, int], place: int, own: Mapping[int, int
     return followed(theirs, place, since) >= own.get(HELD, 0) and _last_base(theirs, place) >= own.get(HELD_BASE, 0)
 
 
-def has_merged_writes(vector: Mapping[int, int], own: Mapping[int, int]) -> bool:
-    """Return whether a source has what the shard's former log had merged from the origins of that vector."""
-    return all(last >= own.get(slot(Slot.HELD, origin, 1), 0) for origin, last in vector.items())
+def has_merged_writes(vector: Mapping[int, int], place: int, own: Mapping[int, int]) -> bool:
+    """Return whether the source at that place has what the shard's former log had merged or copied from the origins of
+    its vector. A restored source may also have lost whole origins of its own."""
+    held = {origin: own.get(slot(Slot.HELD, origin, 1), 0) for origin in vector}
+    known = sum(1 for origin, last in held.items() if place_of(origin) == place and last and not is_base(last))
+    return known >= own.get(slot(Slot.HELD, place, 2), 0) and covers(vector, held)

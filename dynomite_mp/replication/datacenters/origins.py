@@ -49,7 +49,8 @@ class Slot(IntEnum):
     # without an origin, not 0 after any catch-up
     WRITTEN = 11  # only in Entry.seen: the number of the last earlier entry with writes for other datacenters
     HELD = 12  # keys without a position may have the shard's own writes up to this number; of 1: up to this base;
-    # of an origin and 1: the same for its writes; of an origin: the keys have stayed, and may have its writes to here
+    # of an origin and 1: the same for its writes; of an origin: the keys have stayed, and may have its writes to here;
+    # of a place and 2: how many of its origins the keys have writes of
     FORK = 13  # of an origin: see rollbacks.py; without one, 1 if there is any
     SPREAD = 14  # of an origin and a place: an orphaned floor whose values all datacenters have; see floors.py
     GIVEN_UP = 15  # of a place: the number in FILL of the full sync that an operator has let go on without its keys
@@ -136,6 +137,11 @@ def seq_of(log: EntryLog, number: int) -> int:
     """Return the last entry of the log whose number is not higher."""
     later = (first - 1 for term, first in log.terms if term > number >> SEQ_BITS)
     return min(number % (1 << SEQ_BITS), next(later, log.last))
+
+
+def generation_of(name: str) -> int:
+    found = SHARD_NAME.fullmatch(name)
+    return int(found[1] or 0) if found else 0
 
 
 def is_earlier_shard(name: str, other: str) -> bool:

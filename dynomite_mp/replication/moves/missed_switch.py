@@ -281,10 +281,12 @@ class OldWrites:
     def _forget_prepared(self) -> Job[None]:
         """Delete the first positions of the new logs. A node that has lost its map during the pause may have them, and
         its keys have changed since. With SAVES_VALUES, that holds for every position of the present shards."""
-        records = {name: record_in(one) for name, one in (yield from self._store.positions()).items()}
-        names = (shard.name for shard in self._map.layout.shards.get(self._datacenter, ()))
-        if prepared := [name for name in names if (own := records.get(name)) and (own.seq == 1 or self._saves_values)]:
-            yield self._host.forget(prepared)
+        names = [shard.name for shard in self._map.layout.shards.get(self._datacenter, ())]
+        if not self._saves_values:
+            records = {name: record_in(one) for name, one in (yield from self._store.positions()).items()}
+            names = [name for name in names if (own := records.get(name)) and own.seq == 1]
+        if names:
+            yield self._host.forget(names)
 
     def _add_blind(self, blind: Operation) -> None:
         """Keep the overwrites of an outbox for the merge. Their keys' whole values may not have them."""

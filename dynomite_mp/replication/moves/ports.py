@@ -165,8 +165,8 @@ class MoveHost(Protocol):
         """Return whether a request that was passed on is still outside the log: on its way there, or without it
         unanswered."""
 
-    def unlogged_keys(self, log_id: int) -> UnloggedKeys:
-        """Return whether the node may have stored keys without a log. `log_id` is in the cluster's positions."""
+    def unlogged_keys(self) -> UnloggedKeys:
+        """Return whether the node may have stored keys without a log."""
 
     def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]: ...
 

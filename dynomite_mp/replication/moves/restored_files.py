@@ -18,7 +18,7 @@ from dynomite_mp.replication.log.ports import Disk
 from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout
-from dynomite_mp.replication.moves.next_logs import current_log_id, last_clock, missed_ballot
+from dynomite_mp.replication.moves.next_logs import last_clock, missed_ballot
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, Stored, UnloggedKeys
 
 log = logging.getLogger("dynomite_mp.io")
@@ -49,12 +49,12 @@ def note_missed_switch(
     before, replicas = stored.map, list(host.log.replicas.values()) if host.log is not None else []
     if before is not None and after.generation < before.generation:
         return _note_undone_switch(host, before.layout.shards_at(stored.id), after.layout.shards_at(me))
-    keys = host.unlogged_keys(current_log_id(after)) if before is None or not former.has_log else UnloggedKeys.NONE
+    keys = host.unlogged_keys() if before is None or not former.has_log else UnloggedKeys.NONE
     is_unlogged, first_shard = keys is UnloggedKeys.OWN, next(iter(former.shards.values()))[:1]
     has_switched = bool(after.switched_us or (keys and former.members.keys() != after.layout.members.keys()))
     if keys is UnloggedKeys.BESIDE_OTHERS:
-        _mark_values(host, first_shard if has_switched and not is_cache else (), BESIDE_OTHERS)
-        return has_switched and not is_cache
+        _mark_values(host, first_shard if has_switched else (), BESIDE_OTHERS)
+        return has_switched
     is_of_cluster = before is not None or is_unlogged or any(map(_has_met_others, replicas))
     is_of_cluster |= any(_has_only_later_writes(one, after.switched_us) for one in replicas)
     has_served = is_unlogged or any(one.copy.log.last or one.copy.ballot.floor > START for one in replicas)
@@ -67,7 +67,7 @@ def note_missed_switch(
     was_paused &= last_clock(replicas) <= after.switched_us  # it may have learned of that late
     has_missed &= not was_paused or any(one.copy.ballot.unmerged_from for one in replicas)
     has_no_receiver = not disks or len(after.layout.shards) == 1
-    if not (has_missed and has_switched) or (is_cache and (is_unlogged or has_no_receiver)):
+    if not (has_missed and has_switched) or (is_cache and has_no_receiver and not is_unlogged):
         return False
     _mark_values(host, first_shard if is_unlogged else ())
     return True

@@ -19,9 +19,11 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.datastore.question import DatastoreUnreachable, Refused, Requests, answer
 from dynomite_mp.node.paths import log_directory
+from dynomite_mp.replication.datacenters.origins import generation_of
 from dynomite_mp.replication.log.stored_state import record_in
+from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.io.log.files import log_ids_in
+from dynomite_mp.workers.io.log.files import log_ids_in, shards_in
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import (
@@ -40,22 +42,25 @@ IDLE_S: Final = 10  # a running node uses its named connection every second; tha
 
 
 class DatastoreCheck:
-    """`identify()` lets `placement` learn the datastore's id. `on_end()` hears that `is_pending` has become false.
+    """`identify()` lets `placement` learn the datastore's id. `on_change()` hears that `reads_positions` or
+    `is_pending` has become false.
 
     `compares_cluster` is false for a node that may have stored keys here without recording the address.
     """
 
     def __init__(
         self, context: WorkerContext, placement: PlacementWatch, identify: Callable[[], Awaitable[None]],
-        on_end: Callable[[], None], *, is_new: bool, compares_cluster: bool,
+        on_change: Callable[[], None], *, is_new: bool, compares_cluster: bool,
     ) -> None:  # fmt: skip
-        self._context, self._placement, self._identify, self._on_end = context, placement, identify, on_end
+        self._context, self._placement, self._identify, self._on_change = context, placement, identify, on_change
         self._compares_cluster = compares_cluster
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self.has_asked = asyncio.Event()
-        self.log_ids: set[int] = set()  # of the positions in a datastore that is new to this node
+        self.has_later_positions = False
+        """The datastore is from after a topology change, and data_dir has no files of that change."""
         self.is_pending = is_new and context.config.datastore is not None
+        self.reads_positions = self.is_pending and compares_cluster and context.datastore is not None
         if self.is_pending and context.datastore is not None:
             self._task = self._loop.create_task(self._run(context.datastore))
         else:
@@ -76,15 +81,17 @@ class DatastoreCheck:
             self._placement.note_cluster(cluster)
             self.has_asked.set()
             return
+        self.reads_positions = False
         self._placement.note_user("")
         self.has_asked.set()
+        self._on_change()
         if self._context.node_boot > 1:  # at its first start, a node meets its peers before it starts a log
             await self._identify()
             end_s = self._loop.time() + ANSWER_S
             while not self._placement.has_tried_peers and self._loop.time() < end_s:
                 await asyncio.sleep(POLL_S)
         self.is_pending = False
-        self._on_end()
+        self._on_change()
 
     async def _other_user(self, store: DatastoreAddress) -> str:
         """Return the address of another node that is connected to the datastore, or "". Wait for the datastore."""
@@ -115,12 +122,14 @@ class DatastoreCheck:
         dialect, exchange = self._context.dialect, partial(self._exchange, store)
         try:
             stored = await answer(dialect.stored_positions(), lambda asked: answer(dialect.directly(asked), exchange))
-            records = list(filter(None, map(record_in, stored)))
+            records = list(filter(None, map(record_in, stored.values())))
         except (Refused, DatastoreUnreachable, DatastoreTrouble) as problem:
             log.info("the datastore does not show which cluster it belongs to: %s", problem)
             return []
-        self.log_ids = {one.log_id for one in records}
-        own = log_ids_in(log_directory(self._context.data_dir))
+        directory = log_directory(self._context.data_dir)
+        unknown = {name.decode(errors="replace") for name in stored}.difference(shards_in(directory))
+        self.has_later_positions = any(name == NAME or generation_of(name) for name in unknown)
+        own = log_ids_in(directory)
         names = (one.cluster for one in records if one.log_id and one.log_id not in own)
         return [name.decode(errors="replace") for name in names if name is not None]
 

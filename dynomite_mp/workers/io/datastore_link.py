@@ -39,6 +39,7 @@ DATABASES: Final = "databases"
 NO_DATABASE: Final = "no database"
 LIMITS: Final = "limits"
 IS_SHARED: Final = "another node uses it"
+IS_UNCHECKED: Final = "this node is still looking for log positions in it"
 
 
 class DatastoreLink:
@@ -64,7 +65,8 @@ class DatastoreLink:
         self._backoff_ms = BACKOFF_FIRST_MS
         self._backoff_max_ms = min(backoff_max_ms, BACKOFF_MAX_MS)
         self._timer: asyncio.TimerHandle | None = None
-        self._is_closed = self._is_suspended = False
+        self._is_closed = False
+        self._suspension = ""
         self._awaited: list[str] = []
         self.binary = BinaryLink(address, dialect)
         self.group = group
@@ -90,12 +92,14 @@ class DatastoreLink:
         if self._conn is not None:
             self._conn.close()
 
-    def suspend(self, is_suspended: bool) -> None:
-        """A suspended link has no connection, as if the datastore were down."""
-        self._is_suspended = is_suspended
-        if is_suspended and self._conn is not None:
-            self._refusal = IS_SHARED
+    def suspend(self, reason: str) -> None:
+        """A suspended link has no connection, as if the datastore were down. An empty reason resumes it."""
+        self._suspension, was_suspended = reason, bool(self._suspension)
+        if reason and self._conn is not None:
+            self._refusal = reason
             self._conn.close()
+        elif was_suspended and not reason:
+            self.skip_backoff()
 
     def skip_backoff(self) -> None:
         """Connect now if the link waits for its next attempt."""
@@ -110,9 +114,9 @@ class DatastoreLink:
         except OSError as failure:
             self._retry(str(failure))
             return
-        if self._is_closed or self._is_suspended:
+        if self._is_closed or self._suspension:
             sock.close()
-            self._retry(IS_SHARED)
+            self._retry(self._suspension)
             return
         self._conn = DatastoreConn(self._path, self, self.group, self.index)
         self._conn.open(sock, SECURITY.to_datastore())
@@ -128,7 +132,8 @@ class DatastoreLink:
         if self._is_closed:
             return
         if why != self.last_error:
-            log.warning("datastore at %s: %s; trying again", self._address.address, why)
+            level = logging.DEBUG if why == IS_UNCHECKED else logging.WARNING
+            log.log(level, "datastore at %s: %s; trying again", self._address.address, why)
             self.last_error = why
         if self.is_unsupported:
             self._timer = self._loop.call_later(UPGRADE_AGAIN_S, self.start)

@@ -473,12 +473,12 @@ class IoWorker(Worker):
                     self.config.server_retry_timeout,
                 )
                 self._links.append(link)
-                link.suspend(self._moves.shares_datastore)
+                link.suspend(self._moves.suspension)
                 link.start()
 
-    def _suspend_datastore(self, is_suspended: bool) -> None:
+    def _suspend_datastore(self, reason: str) -> None:
         for link in self._links:
-            link.suspend(is_suspended)
+            link.suspend(reason)
 
     def _on_link_change(self, link: DatastoreLink) -> None:
         self._path.targets.set_on_demand(None)

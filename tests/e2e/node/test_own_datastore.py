@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from dynomite_mp.workers.io.moves.worker_moves import read_stored
+from dynomite_mp.workers.cluster_view import read_stored
 from tests.kit import rdb_values as kit
 from tests.kit.admin_port import get
 from tests.kit.cluster import Cluster

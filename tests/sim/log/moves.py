@@ -50,7 +50,7 @@ class MoveHost:
     def has_requests(self):
         return False
 
-    def unlogged_keys(self, _log_id):
+    def unlogged_keys(self):
         return UnloggedKeys.NONE if self._machine.stored.map is None else UnloggedKeys.OWN
 
     def keys_in(self, ranges):

@@ -45,11 +45,32 @@ STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the b
 
 
 def mark_as_copies(data_dir: Path) -> int:
-    """Have each replica doubt its files when it next opens them, and return their number. Raise OSError."""
+    """Have the node doubt its files when it next opens them. Return the number of marked folders. Raise OSError."""
     shards = [path.parent for path in log_directory(data_dir).glob("*/ballot")]
+    shards += [data_dir] * (data_dir / "identity").exists()
     for shard in shards:
         ShardFiles(shard).mark_as_copy()
     return len(shards)
+
+
+def is_copied(directory: Path) -> bool:
+    """Return whether the folder's files have been copied since its last `claim`."""
+    path = directory / "identity"
+    return path.exists() and unsealed(content_of(path)) != identity_of(path)
+
+
+def claim(directory: Path, first: Callable[[], None] = lambda: None) -> None:
+    """A new file at every start tells apart even an earlier copy that was written over the old one."""
+    fresh = directory / "identity.new"
+    try:
+        first()
+        with fresh.open("wb") as file:
+            file.write(sealed(identity_of(fresh)))
+            file.flush()
+            sync_file(file.fileno(), only_data=True)
+        fresh.replace(directory / "identity")
+    except OSError as failure:  # the old file stays, so a copy is still taken for one
+        log.error("%s cannot be written: %s; check the disk of data_dir", fresh, failure.strerror)
 
 
 def shards_in(directory: Path) -> list[str]:
@@ -79,21 +100,10 @@ class ShardFiles:
 
     @property
     def is_copy(self) -> bool:
-        path = self._directory / "identity"
-        return path.exists() and unsealed(content_of(path)) != identity_of(path)
+        return is_copied(self._directory)
 
     def claim(self) -> None:
-        """A new file at every start tells apart even an earlier copy that was written over the old one."""
-        fresh = self._directory / "identity.new"
-        try:
-            self.note_clock(self.noted_clock_ms)  # a full disk could not create that file
-            with fresh.open("wb") as file:
-                file.write(sealed(identity_of(fresh)))
-                file.flush()
-                sync_file(file.fileno(), only_data=True)
-            fresh.replace(self._directory / "identity")
-        except OSError as failure:  # the old file stays, so a copy is still taken for one
-            log.error("%s cannot be written: %s; check the disk of data_dir", fresh, failure.strerror)
+        claim(self._directory, lambda: self.note_clock(self.noted_clock_ms))  # a full disk could not create that file
 
     @property
     def noted_clock_ms(self) -> int:

@@ -79,7 +79,7 @@ class MoveService:
         self._refusal = NO_MEMBER
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys. It then moves and deletes none either."""
-        self.unlogged_keys: Callable[[int], UnloggedKeys] = lambda _log_id: UnloggedKeys.NONE
+        self.unlogged_keys: Callable[[], UnloggedKeys] = lambda: UnloggedKeys.NONE
         self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
         contacts = [str(address) for address in context.config.join] if not stored.pinned else []

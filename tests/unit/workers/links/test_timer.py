@@ -1,3 +1,5 @@
+"""The kernel timer of an io worker."""
+
 from dynomite_mp.workers.links.conn import PollSet, Timer
 
 
