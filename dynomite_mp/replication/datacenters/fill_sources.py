@@ -175,6 +175,7 @@ class FillSources:
         sides = {one.remote.datacenter: one.target.leader for one in sources}
         choices = [Choice(f"the writes that {name} lacks", leader=leader) for name, leader in sides.items()]
         own = "the deletions that either side lacks, and its unsent writes of keys that the others have too"
+        own += PART_COSTS if old_keys.is_part_of_fill(self._copy.origins) else ""
         return Diagnosis(reason, (), [*choices, Choice(own, leader=self._env.me)])
 
     def diagnosis(self, away: Collection[Shipper], *, is_outdated: bool) -> Diagnosis | None:

@@ -1,14 +1,17 @@
 """A cluster of one rack runs no log until its first change. Its nodes are restored from before that."""
 
+import socket
 from dataclasses import replace
 
 import pytest
 
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
+from dynomite_mp.workers.io.log.files import claim
 from tests.kit import damage
 from tests.kit.load.bare_store import BareStore
-from tests.kit.nodes import Resp, wait_for
+from tests.kit.load.memcache_client import BareMemcached
+from tests.kit.nodes import CLIENT_PORT, Resp, wait_for
 from tests.kit.scenarios.moves import QUICK, change, crash, fill, read, start_waiting, started, wait_stable
 
 pytestmark = pytest.mark.slow
@@ -108,14 +111,82 @@ def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, h
         wait_for(lambda: call(stores[2], "mget", "late", "filler:0") == [None, b"value:0"], 30)
 
 
+def restored(nodes, servers, write, **conf):
+    """Return two stopped racks. The first has a data_dir from before the change."""
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers[0], **CONF | conf)
+    write(first, b"filler")
+    wait_for(lambda: read_stored(damage.data_dir(first)).pinned)
+    first.stop()
+    damage.keep_copy(first)
+    first.start()
+    (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers[1])
+    change(first, add=[second])
+    wait_for(lambda: write(first, b"last"), 30)
+    second.stop()
+    first.stop()
+    damage.restore_copy(first)
+    return first, second
+
+
+def set_in_redis(node, key):
+    with node.connect() as client:
+        return client.call("set", key, "v") == b"OK"
+
+
+@pytest.mark.parametrize("fault", ["copy", "new disk", "rollback"])
+def test_a_node_takes_no_write_behind_the_position_of_a_change_that_it_does_not_know(nodes, stores, fault):
+    first, second = restored(nodes, [*map(servers_of, stores)], set_in_redis)
+    if fault == "new disk":
+        damage.lose_disk(first)
+    elif fault == "rollback":
+        claim(damage.data_dir(first))
+        assert first.command("recover", "--restored", "--conf", str(first.conf_path)).returncode == 0
+    for _ in range(2):
+        first.start(wait=False)
+        wait_for(lambda: "cluster-map.json" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+        assert not set_in_redis(first, b"late")
+        first.stop()
+    first.start(wait=False)
+    second.start(wait=False)
+    wait_for(lambda: set_in_redis(first, b"later"), 30)
+    wait_for(lambda: [call(one, "mget", "last", "late", "later") for one in stores[:2]] == [[b"v", None, b"v"]] * 2, 30)
+    assert not set_aside_at(first)
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_the_replicas_of_a_cache_end_equal(nodes, is_noticed):
+    def ask(host, port, request):
+        with socket.create_connection((host, port), 30) as connection:
+            connection.sendall(request)
+            return connection.recv(1 << 16)
+
+    def write(node, key):
+        return ask(node.host, CLIENT_PORT, b"set %b 0 0 1\r\nv\r\n" % key) == b"STORED\r\n"
+
+    def items():
+        return {ask(one.host, one.port, b"get filler last late later\r\n") for one in caches}
+
+    with BareMemcached() as one, BareMemcached() as other:
+        caches = one, other
+        first, second = restored(nodes, [[one.server] for one in caches], write, data_store=1)
+        if not is_noticed:
+            claim(damage.data_dir(first))
+        first.start(wait=False)
+        assert wait_for(lambda: [write(first, b"late")], 30) == [not is_noticed]
+        second.start(wait=False)
+        wait_for(lambda: read_stored(damage.data_dir(first)).map and write(first, b"later"), 30)
+        wait_for(lambda: len(found := items()) == 1 and b"later" in found.pop(), 30)
+
+
 def test_no_replica_continues_from_a_position_that_it_has_written_behind(nodes, stores):
-    first, second = with_lost_disk(nodes, stores)
+    first, second = restored(nodes, [*map(servers_of, stores)], set_in_redis)
+    claim(damage.data_dir(first))  # as after a rollback of the whole disk, which the node cannot notice
     first.start()
     assert first.call("set", "late", "v") == b"OK"
     first.restart()
     second.start(wait=False)
     wait_for(lambda: b"late" in set_aside_at(first), 30)
-    wait_for(lambda: call(stores[0], "mget", "late", "filler:0") == [None, b"value:0"], 30)
+    wait_for(lambda: call(stores[0], "mget", "late", "filler") == [None, b"v"], 30)
     wait_stable(first, 30)
 
 

@@ -140,6 +140,32 @@ def test_a_source_shard_that_returns_empty_during_the_sync_of_an_old_copy_delete
     assert settle(world) == older | dict.fromkeys(filter(owns, expected(changed=0)), b"new")
 
 
+@pytest.mark.parametrize("has_source", [False, True], ids=["an empty source", "an older source"])
+def test_the_keys_of_an_unfinished_sync_wait_for_an_operator_after_the_position_is_lost(has_source):
+    world, _ = changed((1, 1))
+    copies = {one: (one.store.snapshot(), one.files(), one.stored) for one in world.members}
+    for key in expected(later=0):
+        assert ask(world.members[0], "SET", key.decode(), "v") == b"OK"
+    (machine,) = stop(world, "dc2")
+    start([machine], {machine: (type(machine.store.keys)(), {}, machine.stored)})
+
+    def later():
+        return expected(later=0).keys() & machine.store.keys.values.keys()
+
+    assert world.run(10, later, every_us=0)
+    sources, copied = stop(world, "dc1"), later()
+    stop(world, "dc2")
+    for key in [key for key in machine.store.keys.values if key.startswith(RESERVED)]:
+        machine.store.keys.delete(key)
+    start(sources, copies if has_source else empty(sources), with_position=True)
+    start([machine])
+    world.run(10)
+    (replica,) = machine.node.replicas.values()
+    assert later() == copied and "a transaction may stay incomplete" in replica.remote_diagnosis().choices[-1].gives_up
+    machine.happen(machine.life, machine.node.decide, Decide((), machine.member, False))
+    assert copied <= settle(world).keys()
+
+
 def test_declaring_the_source_lost_during_a_change_ends_an_unfinished_sync():
     world, copies = changed((1, 1))
     world.change(add=[("dc2", "r0")], rate=1)
