@@ -40,6 +40,7 @@ NO_DATABASE: Final = "no database"
 LIMITS: Final = "limits"
 IS_SHARED: Final = "another node uses it"
 IS_UNCHECKED: Final = "this node is still looking for log positions in it"
+"""With this suspension, a link connects and reports errors, but does not go up."""
 
 
 class DatastoreLink:
@@ -67,6 +68,7 @@ class DatastoreLink:
         self._timer: asyncio.TimerHandle | None = None
         self._is_closed = False
         self._suspension = ""
+        self._unchecked: DatastoreConn | None = None  # it has finished its handshake
         self._awaited: list[str] = []
         self.binary = BinaryLink(address, dialect)
         self.group = group
@@ -95,11 +97,14 @@ class DatastoreLink:
     def suspend(self, reason: str) -> None:
         """A suspended link has no connection, as if the datastore were down. An empty reason resumes it."""
         self._suspension, was_suspended = reason, bool(self._suspension)
-        if reason and self._conn is not None:
+        if reason and self._conn is not None and (self.is_up or reason != IS_UNCHECKED):
             self._refusal = reason
             self._conn.close()
         elif was_suspended and not reason:
             self.skip_backoff()
+            if (conn := self._unchecked) is not None:
+                self._unchecked = None
+                self._ask_again(conn)
 
     def skip_backoff(self) -> None:
         """Connect now if the link waits for its next attempt."""
@@ -114,7 +119,7 @@ class DatastoreLink:
         except OSError as failure:
             self._retry(str(failure))
             return
-        if self._is_closed or self._suspension:
+        if self._is_closed or self._suspension not in ("", IS_UNCHECKED):
             sock.close()
             self._retry(self._suspension)
             return
@@ -132,8 +137,7 @@ class DatastoreLink:
         if self._is_closed:
             return
         if why != self.last_error:
-            level = logging.DEBUG if why == IS_UNCHECKED else logging.WARNING
-            log.log(level, "datastore at %s: %s; trying again", self._address.address, why)
+            log.warning("datastore at %s: %s; trying again", self._address.address, why)
             self.last_error = why
         if self.is_unsupported:
             self._timer = self._loop.call_later(UPGRADE_AGAIN_S, self.start)
@@ -208,6 +212,9 @@ class DatastoreLink:
                 log.warning("datastore at %s is not ready: %s", self._address.address, line)
                 self.last_error = line
             self._loop.call_later(LOADING_RETRY_MS / 1000, self._ask_again, conn)
+            return
+        if self._suspension:
+            self._unchecked = conn
             return
         self._backoff_ms = BACKOFF_FIRST_MS
         self.last_error = ""

@@ -113,7 +113,8 @@ def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, h
 
 def restored(nodes, servers, write, **conf):
     """Return two stopped racks. The first has a data_dir from before the change."""
-    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers[0], **CONF | conf)
+    conf |= CONF | {"write_consistency": "DC_QUORUM"}
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers[0], **conf)
     write(first, b"filler")
     wait_for(lambda: read_stored(damage.data_dir(first)).pinned)
     first.stop()
