@@ -1,5 +1,6 @@
 """A cluster of one rack runs no log until its first change. Its nodes are restored from before that."""
 
+import signal
 import socket
 from dataclasses import replace
 
@@ -151,6 +152,21 @@ def test_a_node_takes_no_write_behind_the_position_of_a_change_that_it_does_not_
     second.start(wait=False)
     wait_for(lambda: set_in_redis(first, b"later"), 30)
     wait_for(lambda: [call(one, "mget", "last", "late", "later") for one in stores[:2]] == [[b"v", None, b"v"]] * 2, 30)
+    assert not set_aside_at(first)
+
+
+def test_a_restored_node_keeps_its_position_if_its_peer_answers_before_its_datastore(nodes, stores):
+    first, second = restored(nodes, [*map(servers_of, stores)], set_in_redis)
+    second.start(wait=False)
+    stores[0].process.send_signal(signal.SIGSTOP)
+    try:
+        count = first.log().count("serving clients")
+        first.start(wait=False)
+        wait_for(lambda: first.log().count("serving clients") > count, 30)
+    finally:
+        stores[0].process.send_signal(signal.SIGCONT)
+    wait_for(lambda: set_in_redis(first, b"later") and call(stores[1], "get", "later"), 30)
+    wait_stable(first, 30)
     assert not set_aside_at(first)
 
 

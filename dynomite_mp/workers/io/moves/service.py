@@ -41,6 +41,7 @@ log = logging.getLogger("dynomite_mp.io")
 OPEN, HELD = 0, -1
 SYNC_MS: Final = 2000  # the longest delay of `appendfsync everysec`
 REUSED_BYTES: Final = 8 << 20
+WAITING_FRAMES: Final = 100  # their senders repeat them
 NO_MEMBER: Final = WIRE_ERRORS["no_member"].code
 UNDECIDED: Final = WIRE_ERRORS["map_undecided"].code
 
@@ -84,7 +85,10 @@ class MoveService:
         stored = read_stored(context.data_dir)
         contacts = [str(address) for address in context.config.join] if not stored.pinned else []
         self.mover = Mover(self, limits_of(context.config), MapStore(stored, self._write), topology, contacts)
-        path.questions.on_move = lambda frame: self._note(lambda: self.mover.on_frame(frame))
+        self.awaits_check: Callable[[], bool] = lambda: False
+        """Whether `unlogged_keys` has no answer yet. Frames wait meanwhile, because a map needs that answer."""
+        self._frames: deque[bytes] = deque(maxlen=WAITING_FRAMES)
+        path.questions.on_move = self._on_frame
 
     def swap(self, topology: Topology, links: Iterable[PeerLink]) -> None:
         """To be called when the log runs for that topology, and before its first turn."""
@@ -118,6 +122,12 @@ class MoveService:
 
     # ---- running
 
+    def _on_frame(self, frame: bytes) -> None:
+        if self.awaits_check():
+            self._frames.append(frame)
+        else:
+            self._note(lambda: self.mover.on_frame(frame))
+
     def _note(self, event: Callable[[], None]) -> None:
         self._events.append(event)
         self.wake()
@@ -135,6 +145,8 @@ class MoveService:
             return
         self._is_due = True
         try:
+            while self._frames and not self.awaits_check():
+                self.mover.on_frame(self._frames.popleft())
             while self._events:
                 self._events.popleft()()
             self._expect_peers()

@@ -86,6 +86,7 @@ class WorkerMoves:
         self._wrote_before_log: bool | None = None  # None until the node has replicas
         if self._keeper is not None:
             self._keeper.service.unlogged_keys = self._unlogged_keys
+            self._keeper.service.awaits_check = lambda: self.suspension == IS_UNCHECKED and self._may_have_written
 
     @property
     def _writes_without_map(self) -> bool:
@@ -110,7 +111,8 @@ class WorkerMoves:
         """See MoveHost. All keys are the cluster's if the datastore began empty, or was this node's under a map."""
         context, stored = self._context, self._stored()
         may_have_written = self._may_have_written if self._wrote_before_log is None else self._wrote_before_log
-        if self._has_lost_map or not (may_have_written and self._views.is_member):
+        has_refused = self._check.has_later_positions and stored.map is None
+        if has_refused or not (may_have_written and self._views.is_member):
             return UnloggedKeys.NONE
         began_empty = datastore_address_of(context.config) in ("", stored.empty_address)
         is_own = began_empty or (stored.map and not self._has_new_datastore)
@@ -243,6 +245,7 @@ class WorkerMoves:
             self._keeper.may_claim = not self._check.is_pending
             self._keeper.has_lost_map = self._has_lost_map
             self._keeper.set_outvoted(is_outvoted)
+            self._keeper.service.wake()
         else:
             is_member = self._views.is_member and not self._has_lost_map
             self._path.answers.set_gate(MISPLACES if is_outvoted else OPEN if is_member else NO_MEMBER)
