@@ -182,15 +182,17 @@ class FillSources:
         """Say why no full sync is running. `away` are the shards that have been silent for longer than an election."""
         absent = [member for one in away for member in one.remote.shard.members]
         is_partial = has_part_of_keys(self._copy.origins)
+        is_unfinished = is_partial or (is_outdated and old_keys.is_part_of_fill(self._copy.origins))
         if is_outdated and away:
-            reason = "its keys may be an old copy, and no reachable datacenter has the newer ones"
-            return Diagnosis(reason, absent, [Choice("the writes and deletions that its keys lack", absent)])
+            state = "are from an unfinished full sync" if is_unfinished else "may be an old copy"
+            reason = f"its keys {state}, and no reachable datacenter has the newer ones"
+            gives_up = f"the writes and deletions that its keys lack{PART_COSTS * is_unfinished}"
+            return Diagnosis(reason, absent, [Choice(gives_up, absent)])
         if is_partial and len(away) == len(self._shippers):
             reason = "its full sync from another datacenter is unfinished, and no other datacenter is reachable"
             return Diagnosis(reason, absent, [Choice("the keys that it has not copied", absent)])
         if shards := [one.remote.shard for one in self._awaited if one in away]:
             return self._without_majority(shards, is_partial=is_partial)
-        is_unfinished = is_partial or (is_outdated and old_keys.is_part_of_fill(self._copy.origins))
         if is_unfinished and all(one.status or one in away for one in self._shippers):
             reason = "its full sync is unfinished, and no reachable datacenter is known to have the keys of its source"
             gives_up = f"the keys that neither it nor a serving datacenter has{PART_COSTS}"

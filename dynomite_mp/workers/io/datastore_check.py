@@ -41,26 +41,34 @@ AGAIN_S: Final = 0.5
 IDLE_S: Final = 10  # a running node uses its named connection every second; that of a failed machine stays open
 
 
+def _map_version(name: str, position: bytes) -> int:
+    """A generation is the version with which its change has begun. Its log starts after a pause and a switch."""
+    if not (generation := generation_of(name)):
+        return int(name == NAME)
+    return generation + 2 if (record := record_in(position)) and record.seq > 1 else generation
+
+
 class DatastoreCheck:
     """`identify()` lets `placement` learn the datastore's id. `on_change()` hears that `reads_positions` or
     `is_pending` has become false.
 
     `compares_cluster` is false for a node that may have stored keys here without recording the address.
+    `may_miss_map`: the node runs no log, and its data_dir may be older than its datastore.
     """
 
     def __init__(
         self, context: WorkerContext, placement: PlacementWatch, identify: Callable[[], Awaitable[None]],
-        on_change: Callable[[], None], *, is_new: bool, compares_cluster: bool,
+        on_change: Callable[[], None], *, is_new: bool, compares_cluster: bool, may_miss_map: bool,
     ) -> None:  # fmt: skip
         self._context, self._placement, self._identify, self._on_change = context, placement, identify, on_change
         self._compares_cluster = compares_cluster
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self.has_asked = asyncio.Event()
-        self.has_later_positions = False
-        """The datastore is from after a topology change, and data_dir has no files of that change."""
-        self.is_pending = is_new and context.config.datastore is not None
-        self.reads_positions = self.is_pending and compares_cluster and context.datastore is not None
+        self.map_version = 0
+        """The map has reached this version, as a position shows for which data_dir has no log."""
+        self.is_pending = (is_new or may_miss_map) and context.config.datastore is not None
+        self.reads_positions = self.is_pending and (compares_cluster or may_miss_map) and context.datastore is not None
         if self.is_pending and context.datastore is not None:
             self._task = self._loop.create_task(self._run(context.datastore))
         else:
@@ -77,7 +85,8 @@ class DatastoreCheck:
             if not self._placement.is_in_cluster(user):
                 return  # for good, or this node would take the datastore when the other one restarts
             await asyncio.sleep(AGAIN_S)
-        if self._compares_cluster and (cluster := await self._other_cluster(store)) is not None:
+        cluster = await self._other_cluster(store) if self.reads_positions else None
+        if self._compares_cluster and cluster is not None:
             self._placement.note_cluster(cluster)
             self.has_asked.set()
             return
@@ -127,8 +136,8 @@ class DatastoreCheck:
             log.info("the datastore does not show which cluster it belongs to: %s", problem)
             return []
         directory = log_directory(self._context.data_dir)
-        unknown = {name.decode(errors="replace") for name in stored}.difference(shards_in(directory))
-        self.has_later_positions = any(name == NAME or generation_of(name) for name in unknown)
+        named, known = ((name.decode(errors="replace"), one) for name, one in stored.items()), shards_in(directory)
+        self.map_version = max((_map_version(name, one) for name, one in named if name not in known), default=0)
         own = log_ids_in(directory)
         names = (one.cluster for one in records if one.log_id and one.log_id not in own)
         return [name.decode(errors="replace") for name in names if name is not None]

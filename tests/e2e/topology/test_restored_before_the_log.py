@@ -1,8 +1,11 @@
 """A cluster of one rack runs no log until its first change. Its nodes are restored from before that."""
 
+import filecmp
+import shutil
 import signal
 import socket
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -112,22 +115,35 @@ def test_an_external_datastore_is_synced_only_if_it_began_empty(nodes, stores, h
         wait_for(lambda: call(stores[2], "mget", "late", "filler:0") == [None, b"value:0"], 30)
 
 
-def restored(nodes, servers, write, **conf):
+def restored(nodes, servers, write, restore=damage.restore_copy, *, has_aborted=False, **conf):
     """Return two stopped racks. The first has a data_dir from before the change."""
     conf |= CONF | {"write_consistency": "DC_QUORUM"}
     (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers[0], **conf)
     write(first, b"filler")
     wait_for(lambda: read_stored(damage.data_dir(first)).pinned)
     first.stop()
-    damage.keep_copy(first)
+    if has_aborted:
+        stored = read_stored(damage.data_dir(first))
+        aborted = ClusterMap(0, 0, 0, stored.pinned).begun(stored.pinned, (), 0, 7).aborted()
+        write_stored(damage.data_dir(first), replace(stored, map=aborted, pinned=()))
     first.start()
+    damage.keep_copy(first)
     (second,) = start_waiting(nodes, first, [("dc1", "r2")], servers=servers[1])
     change(first, add=[second])
     wait_for(lambda: write(first, b"last"), 30)
     second.stop()
     first.stop()
-    damage.restore_copy(first)
+    restore(first)
     return first, second
+
+
+def restore_changed_files(node):
+    """Restore the copy as rsync does."""
+    own, copy = damage.data_dir(node), node.directory / "copy"
+    shutil.rmtree(own / "log")
+    for path in filter(Path.is_file, copy.iterdir()):
+        if not ((own / path.name).exists() and filecmp.cmp(path, own / path.name, shallow=False)):
+            shutil.copy(path, own)
 
 
 def set_in_redis(node, key):
@@ -135,9 +151,11 @@ def set_in_redis(node, key):
         return client.call("set", key, "v") == b"OK"
 
 
-@pytest.mark.parametrize("fault", ["copy", "new disk", "rollback"])
+@pytest.mark.parametrize("fault", ["copy", "changed files", "aborted change", "new disk", "rollback"])
 def test_a_node_takes_no_write_behind_the_position_of_a_change_that_it_does_not_know(nodes, stores, fault):
-    first, second = restored(nodes, [*map(servers_of, stores)], set_in_redis)
+    restore = restore_changed_files if fault == "changed files" else damage.restore_copy
+    servers = [*map(servers_of, stores)]
+    first, second = restored(nodes, servers, set_in_redis, restore, has_aborted=fault == "aborted change")
     if fault == "new disk":
         damage.lose_disk(first)
     elif fault == "rollback":

@@ -53,10 +53,15 @@ def mark_as_copies(data_dir: Path) -> int:
     return len(shards)
 
 
-def is_copied(directory: Path) -> bool:
-    """Return whether the folder's files have been copied since its last `claim`."""
+def is_claimed(directory: Path) -> bool:
+    """Return whether the folder has had a `claim`, and its files have not been copied since."""
     path = directory / "identity"
-    return path.exists() and unsealed(content_of(path)) != identity_of(path)
+    return path.exists() and unsealed(content_of(path)) == identity_of(path)
+
+
+def drop_claim(directory: Path) -> None:
+    """A restore may skip unchanged files, so an old claim must not stay beside newer files. Raise OSError."""
+    (directory / "identity").unlink(missing_ok=True)
 
 
 def claim(directory: Path, first: Callable[[], None] = lambda: None) -> None:
@@ -100,7 +105,7 @@ class ShardFiles:
 
     @property
     def is_copy(self) -> bool:
-        return is_copied(self._directory)
+        return (self._directory / "identity").exists() and not is_claimed(self._directory)
 
     def claim(self) -> None:
         claim(self._directory, lambda: self.note_clock(self.noted_clock_ms))  # a full disk could not create that file

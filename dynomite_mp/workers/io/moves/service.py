@@ -27,7 +27,7 @@ from dynomite_mp.replication.moves.ports import MapStore, Stored, UnloggedKeys
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
-from dynomite_mp.workers.io.log.files import ShardFiles, shards_in
+from dynomite_mp.workers.io.log.files import ShardFiles, drop_claim, shards_in
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.set_aside import append_writes
 from dynomite_mp.workers.io.log.store_link import StoreLink
@@ -83,6 +83,7 @@ class MoveService:
         self.unlogged_keys: Callable[[], UnloggedKeys] = lambda: UnloggedKeys.NONE
         self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
+        self._written_map = stored.map
         contacts = [str(address) for address in context.config.join] if not stored.pinned else []
         self.mover = Mover(self, limits_of(context.config), MapStore(stored, self._write), topology, contacts)
         self.awaits_check: Callable[[], bool] = lambda: False
@@ -179,7 +180,10 @@ class MoveService:
             self._path.answers.set_gate(gate)
 
     def _write(self, stored: Stored) -> None:
+        if stored.map != self._written_map:
+            drop_claim(self._context.data_dir)
         write_stored(self._context.data_dir, stored)
+        self._written_map = stored.map
 
     # ---- replication.moves.ports.MoveHost
 

@@ -18,7 +18,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.datastore_check import DatastoreCheck
 from dynomite_mp.workers.io.datastore_link import IS_SHARED, IS_UNCHECKED
-from dynomite_mp.workers.io.log.files import claim, is_copied
+from dynomite_mp.workers.io.log.files import claim, is_claimed
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.inspection import identify
 from dynomite_mp.workers.io.moves.map_keeper import MISPLACES, Follow, MapKeeper, datastore_address_of, hashing_of
@@ -76,10 +76,10 @@ class WorkerMoves:
         self._logs, is_new = logs, not self._has_used_datastore()
         stored = self._stored()
         is_upgraded = bool(stored.hashing) and not stored.data_store  # a managed datastore has no address either
-        self._is_unclaimed = bool(obstacle and self._writes_without_map and context.config.datastore)
-        is_restored = self._is_unclaimed and is_copied(context.data_dir)
+        self._is_unclaimed = bool(obstacle and self._writes_without_log and context.config.datastore)
         self._check = DatastoreCheck(
-            context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new or is_restored,
+            context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
+            may_miss_map=self._is_unclaimed and not is_claimed(context.data_dir),
             compares_cluster=obstacle is not None and not is_upgraded,
         )  # fmt: skip
         self._has_new_datastore, self._has_topology = is_new, False
@@ -89,13 +89,19 @@ class WorkerMoves:
             self._keeper.service.awaits_check = lambda: self.suspension == IS_UNCHECKED and self._may_have_written
 
     @property
-    def _writes_without_map(self) -> bool:
-        views = self._views
-        return views.stored.map is None and views.is_member and not has_replicas(views.view.topology)
+    def _writes_without_log(self) -> bool:
+        return self._views.is_member and not has_replicas(self._views.view.topology)
+
+    @property
+    def _has_later_datastore(self) -> bool:
+        known = self._stored().map if self._check.map_version else None
+        if known is not None and known.layout.has_log:  # it counts once this worker routes by it
+            known = self._views.stored.map
+        return self._check.map_version > (known.version if known else 0)
 
     @property
     def _has_lost_map(self) -> bool:
-        return self._check.has_later_positions and self._writes_without_map
+        return self._writes_without_log and self._has_later_datastore
 
     @property
     def suspension(self) -> str:
@@ -103,7 +109,7 @@ class WorkerMoves:
         that no longer describes the keys. So a new or restored data_dir first looks for one."""
         if self.shares_datastore:
             return IS_SHARED
-        if self._check.reads_positions and self._writes_without_map:
+        if self._check.reads_positions and self._writes_without_log:
             return IS_UNCHECKED
         return later_logs.PROBLEM if self._has_lost_map else ""
 
@@ -111,8 +117,7 @@ class WorkerMoves:
         """See MoveHost. All keys are the cluster's if the datastore began empty, or was this node's under a map."""
         context, stored = self._context, self._stored()
         may_have_written = self._may_have_written if self._wrote_before_log is None else self._wrote_before_log
-        has_refused = self._check.has_later_positions and stored.map is None
-        if has_refused or not (may_have_written and self._views.is_member):
+        if self._has_later_datastore or not (may_have_written and self._views.is_member):
             return UnloggedKeys.NONE
         began_empty = datastore_address_of(context.config) in ("", stored.empty_address)
         is_own = began_empty or (stored.map and not self._has_new_datastore)
@@ -282,6 +287,8 @@ class WorkerMoves:
 
     def tick(self) -> tuple[str, ...]:
         """To be called once a second. Returns the alerts for `status`."""
+        if self._check.map_version and self._writes_without_log:  # a map may have ended the wait without a new topology
+            self._follow_placement()
         alerts = self._keeper.tick() if self._keeper is not None else ()
         self._read_confirmation()
         self._suspend_log()
