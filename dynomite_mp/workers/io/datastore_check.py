@@ -23,7 +23,7 @@ from dynomite_mp.replication.datacenters.origins import generation_of
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.io.log.files import log_ids_in, shards_in
+from dynomite_mp.workers.io.log.files import log_ids_in
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import (
@@ -65,8 +65,9 @@ class DatastoreCheck:
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self.has_asked = asyncio.Event()
+        self.has_answered = False
         self.map_version = 0
-        """The map has reached this version, as a position shows for which data_dir has no log."""
+        """The map has reached this version, as the datastore's positions show."""
         self.is_pending = (is_new or may_miss_map) and context.config.datastore is not None
         self.reads_positions = self.is_pending and (compares_cluster or may_miss_map) and context.datastore is not None
         if self.is_pending and context.datastore is not None:
@@ -85,6 +86,7 @@ class DatastoreCheck:
             if not self._placement.is_in_cluster(user):
                 return  # for good, or this node would take the datastore when the other one restarts
             await asyncio.sleep(AGAIN_S)
+        self.has_answered = True
         cluster = await self._other_cluster(store) if self.reads_positions else None
         if self._compares_cluster and cluster is not None:
             self._placement.note_cluster(cluster)
@@ -128,19 +130,26 @@ class DatastoreCheck:
 
     async def _stored_clusters(self, store: DatastoreAddress) -> list[str]:
         """Leave out the logs that this node has, because the cluster may have been renamed since their last entry."""
-        dialect, exchange = self._context.dialect, partial(self._exchange, store)
+        dialect, exchange = self._context.dialect, partial(self._scan_step, store)
         try:
             stored = await answer(dialect.stored_positions(), lambda asked: answer(dialect.directly(asked), exchange))
             records = list(filter(None, map(record_in, stored.values())))
         except (Refused, DatastoreUnreachable, DatastoreTrouble) as problem:
             log.info("the datastore does not show which cluster it belongs to: %s", problem)
             return []
-        directory = log_directory(self._context.data_dir)
-        named, known = ((name.decode(errors="replace"), one) for name, one in stored.items()), shards_in(directory)
-        self.map_version = max((_map_version(name, one) for name, one in named if name not in known), default=0)
-        own = log_ids_in(directory)
+        self.map_version = max((_map_version(name.decode("latin-1"), one) for name, one in stored.items()), default=0)
+        own = log_ids_in(log_directory(self._context.data_dir))
         names = (one.cluster for one in records if one.log_id and one.log_id not in own)
         return [name.decode(errors="replace") for name in names if name is not None]
+
+    async def _scan_step(self, store: DatastoreAddress, asked: Requests) -> list[Any]:
+        """A scan continues after a stall. After any other failure it starts again, because the datastore may have
+        restarted."""
+        while True:
+            try:
+                return await self._exchange(store, asked)
+            except TimeoutError:
+                log.warning("the datastore does not answer the scan for log positions; trying again")
 
     async def _names(self, store: DatastoreAddress) -> list[str]:
         dialect = self._context.dialect

@@ -138,9 +138,13 @@ def restored(nodes, servers, write, restore=damage.restore_copy, *, has_aborted=
 
 
 def restore_changed_files(node):
+    shutil.rmtree(damage.data_dir(node) / "log")
+    restore_beside_logs(node)
+
+
+def restore_beside_logs(node):
     """Restore the copy as rsync does."""
     own, copy = damage.data_dir(node), node.directory / "copy"
-    shutil.rmtree(own / "log")
     for path in filter(Path.is_file, copy.iterdir()):
         if not ((own / path.name).exists() and filecmp.cmp(path, own / path.name, shallow=False)):
             shutil.copy(path, own)
@@ -151,10 +155,10 @@ def set_in_redis(node, key):
         return client.call("set", key, "v") == b"OK"
 
 
-@pytest.mark.parametrize("fault", ["copy", "changed files", "aborted change", "new disk", "rollback"])
+@pytest.mark.parametrize("fault", ["copy", "changed files", "beside logs", "aborted change", "new disk", "rollback"])
 def test_a_node_takes_no_write_behind_the_position_of_a_change_that_it_does_not_know(nodes, stores, fault):
-    restore = restore_changed_files if fault == "changed files" else damage.restore_copy
-    servers = [*map(servers_of, stores)]
+    restores = {"changed files": restore_changed_files, "beside logs": restore_beside_logs}
+    servers, restore = [*map(servers_of, stores)], restores.get(fault, damage.restore_copy)
     first, second = restored(nodes, servers, set_in_redis, restore, has_aborted=fault == "aborted change")
     if fault == "new disk":
         damage.lose_disk(first)
@@ -185,6 +189,26 @@ def test_a_restored_node_keeps_its_position_if_its_peer_answers_before_its_datas
         stores[0].process.send_signal(signal.SIGCONT)
     wait_for(lambda: set_in_redis(first, b"later") and call(stores[1], "get", "later"), 30)
     wait_stable(first, 30)
+    assert not set_aside_at(first)
+
+
+@pytest.mark.parametrize("racks", [{"r1": 1}, {"r1": 1, "r2": 1}], ids=["one rack", "two racks"])
+def test_a_node_that_has_lost_only_its_map_keeps_its_log_and_its_unsent_deletion(nodes, racks):
+    first, *others = started(nodes, {"dc1": racks}, **CONF)
+    fill(first, 10)
+    (remote,) = start_waiting(nodes, first, [("dc2", "r1")])
+    change(first, add=[remote])
+    remote.stop()
+    wait_for(lambda: first.call("del", "filler:0") == 1, 30)
+    for node in first, *others:
+        node.stop()
+        for path in damage.data_dir(node).glob("cluster-map.json*"):
+            path.unlink()
+    for node in first, *others:
+        node.start(wait=False)
+    wait_for(lambda: "cluster-map.json" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+    remote.start(wait=False)
+    wait_for(lambda: [node.call("exists", "filler:0", "filler:1") for node in (first, remote)] == [1, 1], 30)
     assert not set_aside_at(first)
 
 

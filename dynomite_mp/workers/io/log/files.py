@@ -30,6 +30,7 @@ from dynomite_mp.atomic_file import sync_file
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.node.paths import log_directory
+from dynomite_mp.replication.datacenters.origins import generation_of
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.stored_state import ballot_in
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
@@ -81,6 +82,11 @@ def claim(directory: Path, first: Callable[[], None] = lambda: None) -> None:
 def shards_in(directory: Path) -> list[str]:
     """The log's folder has a common name, so it may also hold other programs' files. Those are never deleted."""
     return [path.name for path in directory.glob("*") if path.is_dir() and SHARD_NAME.fullmatch(path.name)]
+
+
+def last_generation_in(directory: Path) -> int:
+    """Return the highest generation of a log. The cluster's map has reached that version."""
+    return max(map(generation_of, shards_in(directory)), default=0)
 
 
 def log_ids_in(directory: Path) -> set[int]:

@@ -10,6 +10,7 @@ from typing import Final
 from dynomite_mp.membership.instances import Instance
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.node.identity import confirm_move, last_start
+from dynomite_mp.node.paths import log_directory
 from dynomite_mp.node.takeovers import Takeovers
 from dynomite_mp.replication.log import later_logs
 from dynomite_mp.replication.log.shards import has_replicas
@@ -18,7 +19,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.datastore_check import DatastoreCheck
 from dynomite_mp.workers.io.datastore_link import IS_SHARED, IS_UNCHECKED
-from dynomite_mp.workers.io.log.files import claim, is_claimed
+from dynomite_mp.workers.io.log.files import claim, is_claimed, last_generation_in
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.inspection import identify
 from dynomite_mp.workers.io.moves.map_keeper import MISPLACES, Follow, MapKeeper, datastore_address_of, hashing_of
@@ -33,6 +34,7 @@ from dynomite_mp.workers.links.store_stream import ACCESS
 log = logging.getLogger("dynomite_mp.io")
 
 WITHOUT_LOG: Final = "keys move only with the replication log, and this node uses fan-out; `status` says why"
+SCANS: Final = "it serves no keys until it has scanned its datastore for log positions; wait, or check the datastore"
 DIALLED_S: Final = ANSWER_S + MEMBER_BACKOFF_MS / 1000  # in this time, every running member tries to connect
 MAP_S, POLL_S = 2.0, 0.01  # the longest time from such a connection to the map
 VERDICT_S: Final = 2.0  # the longest wait at a start for a peer that accepts connections and does not answer
@@ -76,6 +78,7 @@ class WorkerMoves:
         self._logs, is_new = logs, not self._has_used_datastore()
         stored = self._stored()
         is_upgraded = bool(stored.hashing) and not stored.data_store  # a managed datastore has no address either
+        self._last_generation = last_generation_in(log_directory(context.data_dir)) if obstacle else 0
         self._is_unclaimed = bool(obstacle and self._writes_without_log and context.config.datastore)
         self._check = DatastoreCheck(
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
@@ -93,11 +96,16 @@ class WorkerMoves:
         return self._views.is_member and not has_replicas(self._views.view.topology)
 
     @property
+    def _shown_version(self) -> int:
+        """The version that the map must have reached, by this node's logs and positions."""
+        return max(self._last_generation, self._check.map_version)
+
+    @property
     def _has_later_datastore(self) -> bool:
-        known = self._stored().map if self._check.map_version else None
+        known = self._stored().map if self._shown_version else None
         if known is not None and known.layout.has_log:  # it counts once this worker routes by it
             known = self._views.stored.map
-        return self._check.map_version > (known.version if known else 0)
+        return self._shown_version > (known.version if known else 0)
 
     @property
     def _has_lost_map(self) -> bool:
@@ -287,9 +295,10 @@ class WorkerMoves:
 
     def tick(self) -> tuple[str, ...]:
         """To be called once a second. Returns the alerts for `status`."""
-        if self._check.map_version and self._writes_without_log:  # a map may have ended the wait without a new topology
+        if self._shown_version and self._writes_without_log:  # a map may have ended the wait without a new topology
             self._follow_placement()
         alerts = self._keeper.tick() if self._keeper is not None else ()
+        alerts += (SCANS,) * (self.suspension == IS_UNCHECKED and self._check.has_answered)
         self._read_confirmation()
         self._suspend_log()
         self._refresh_profile()
