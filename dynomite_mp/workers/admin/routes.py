@@ -63,7 +63,9 @@ class Answer:
 
 
 OK: Final = Answer.text(OK_BODY)
-NO_MEMBER: Final = Answer.text("this node is no member of its cluster, or serves no keys; ask another node\n", 409)
+NO_MEMBER: Final = Answer.text(
+    "this node is no member of its cluster, or serves no keys; ask another node, or run dynomite-mp health\n", 409
+)
 
 
 class CommandRefused(Exception):

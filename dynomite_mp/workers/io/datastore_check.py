@@ -61,14 +61,15 @@ class DatastoreCheck:
         on_change: Callable[[], None], *, is_new: bool, compares_cluster: bool, may_miss_map: bool,
     ) -> None:  # fmt: skip
         self._context, self._placement, self._identify, self._on_change = context, placement, identify, on_change
-        self._compares_cluster = compares_cluster
+        self._is_external = context.config.datastore is not None
+        self._compares_cluster = compares_cluster and self._is_external
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self.has_asked = asyncio.Event()
         self.has_answered = False
         self.map_version = 0
         """The map has reached this version, as the datastore's positions show."""
-        self.is_pending = (is_new or may_miss_map) and context.config.datastore is not None
+        self.is_pending = (is_new and self._is_external) or may_miss_map
         self.reads_positions = self.is_pending and (compares_cluster or may_miss_map) and context.datastore is not None
         if self.is_pending and context.datastore is not None:
             self._task = self._loop.create_task(self._run(context.datastore))
@@ -80,13 +81,12 @@ class DatastoreCheck:
             self._task.cancel()
 
     async def _run(self, store: DatastoreAddress) -> None:
-        while user := await self._other_user(store):
+        while self._is_external and (user := await self._other_user(store)):
             self._placement.note_user(user)
             self.has_asked.set()
             if not self._placement.is_in_cluster(user):
                 return  # for good, or this node would take the datastore when the other one restarts
             await asyncio.sleep(AGAIN_S)
-        self.has_answered = True
         cluster = await self._other_cluster(store) if self.reads_positions else None
         if self._compares_cluster and cluster is not None:
             self._placement.note_cluster(cluster)
@@ -96,7 +96,7 @@ class DatastoreCheck:
         self._placement.note_user("")
         self.has_asked.set()
         self._on_change()
-        if self._context.node_boot > 1:  # at its first start, a node meets its peers before it starts a log
+        if self._is_external and self._context.node_boot > 1:  # at a first start, it meets its peers before its log
             await self._identify()
             end_s = self._loop.time() + ANSWER_S
             while not self._placement.has_tried_peers and self._loop.time() < end_s:
@@ -124,7 +124,7 @@ class DatastoreCheck:
                 names += await self._stored_clusters(store)
             except OSError as problem:
                 log.debug("the datastore's positions cannot be read yet: %s", problem)
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(AGAIN_S if self.has_answered else POLL_S)
                 continue
             return next((name for name in names if name not in SECURITY.identity.names), None)
 
@@ -147,7 +147,8 @@ class DatastoreCheck:
         restarted."""
         while True:
             try:
-                return await self._exchange(store, asked)
+                replies, self.has_answered = await self._exchange(store, asked), True
+                return replies
             except TimeoutError:
                 log.warning("the datastore does not answer the scan for log positions; trying again")
 

@@ -192,6 +192,26 @@ def test_a_restored_node_keeps_its_position_if_its_peer_answers_before_its_datas
     assert not set_aside_at(first)
 
 
+def test_a_node_takes_no_write_behind_the_position_in_a_managed_datastore(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, **CONF)
+    fill(first, 10)
+    (second,) = start_waiting(nodes, first, [("dc1", "r2")])
+    change(first, add=[second])
+    for node in first, second:
+        node.stop()
+    damage.keep_copy(first)
+    damage.lose_disk(first)
+    first.start()
+    first.stop()
+    damage.restore_copy(first, "datastore")
+    first.start(wait=False)
+    wait_for(lambda: "cluster-map.json" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+    assert not set_in_redis(first, b"late")
+    second.start(wait=False)
+    wait_for(lambda: first.call("mget", "filler:0", "late") == [b"value:0", None], 30)
+    assert not set_aside_at(first)
+
+
 @pytest.mark.parametrize("racks", [{"r1": 1}, {"r1": 1, "r2": 1}], ids=["one rack", "two racks"])
 def test_a_node_that_has_lost_only_its_map_keeps_its_log_and_its_unsent_deletion(nodes, racks):
     first, *others = started(nodes, {"dc1": racks}, **CONF)

@@ -29,10 +29,12 @@ from dynomite_mp import page_cache
 from dynomite_mp.atomic_file import sync_file
 from dynomite_mp.checked_files import content_of
 from dynomite_mp.datastore.interface import DatastoreTrouble
+from dynomite_mp.datastore.managed import directory_of
 from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.datacenters.origins import generation_of
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.stored_state import ballot_in
+from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
 from dynomite_mp.workers.io.log.scratch import ScratchFile
 from dynomite_mp.workers.io.log.segments import SegmentFiles, SpareSpace, damaged_segments
@@ -52,6 +54,11 @@ def mark_as_copies(data_dir: Path) -> int:
     for shard in shards:
         ShardFiles(shard).mark_as_copy()
     return len(shards)
+
+
+def claim_folder(context: WorkerContext) -> Path:
+    """Return the folder whose claim says that the datastore had no later position when the node last looked."""
+    return context.data_dir if context.config.datastore else directory_of(context.data_dir)
 
 
 def is_claimed(directory: Path) -> bool:

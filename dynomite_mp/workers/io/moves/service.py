@@ -27,7 +27,7 @@ from dynomite_mp.replication.moves.ports import MapStore, Stored, UnloggedKeys
 from dynomite_mp.replication.moves.ranges import Ranges
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
-from dynomite_mp.workers.io.log.files import ShardFiles, drop_claim, shards_in
+from dynomite_mp.workers.io.log.files import ShardFiles, claim_folder, drop_claim, shards_in
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
 from dynomite_mp.workers.io.log.set_aside import append_writes
 from dynomite_mp.workers.io.log.store_link import StoreLink
@@ -181,7 +181,7 @@ class MoveService:
 
     def _write(self, stored: Stored) -> None:
         if stored.map != self._written_map:
-            drop_claim(self._context.data_dir)
+            drop_claim(claim_folder(self._context))
         write_stored(self._context.data_dir, stored)
         self._written_map = stored.map
 

@@ -19,7 +19,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.datastore_check import DatastoreCheck
 from dynomite_mp.workers.io.datastore_link import IS_SHARED, IS_UNCHECKED
-from dynomite_mp.workers.io.log.files import claim, is_claimed, last_generation_in
+from dynomite_mp.workers.io.log.files import claim, claim_folder, is_claimed, last_generation_in
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.inspection import identify
 from dynomite_mp.workers.io.moves.map_keeper import MISPLACES, Follow, MapKeeper, datastore_address_of, hashing_of
@@ -79,10 +79,11 @@ class WorkerMoves:
         stored = self._stored()
         is_upgraded = bool(stored.hashing) and not stored.data_store  # a managed datastore has no address either
         self._last_generation = last_generation_in(log_directory(context.data_dir)) if obstacle else 0
-        self._is_unclaimed = bool(obstacle and self._writes_without_log and context.config.datastore)
+        self._is_unclaimed = bool(obstacle and self._writes_without_log and context.datastore)
+        self._is_unclaimed &= claim_folder(context).is_dir()  # otherwise the datastore keeps no files
         self._check = DatastoreCheck(
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
-            may_miss_map=self._is_unclaimed and not is_claimed(context.data_dir),
+            may_miss_map=self._is_unclaimed and not is_claimed(claim_folder(context)),
             compares_cluster=obstacle is not None and not is_upgraded,
         )  # fmt: skip
         self._has_new_datastore, self._has_topology = is_new, False
@@ -251,7 +252,7 @@ class WorkerMoves:
         self.suspend_datastore(self.suspension)
         if self._is_unclaimed and self._keeper is not None and not self.suspension:
             self._is_unclaimed = False
-            claim(self._context.data_dir)
+            claim(claim_folder(self._context))
         ACCESS.is_refused = self.shares_datastore
         self._context.port.slab.set_gauge("datastore_refused", self.shares_datastore)
         if self._keeper is not None:
