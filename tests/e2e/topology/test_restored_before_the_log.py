@@ -11,7 +11,7 @@ import pytest
 
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
-from dynomite_mp.workers.io.log.files import claim
+from dynomite_mp.workers.io.log.files import claim, is_claimed
 from tests.kit import damage
 from tests.kit.load.bare_store import BareStore
 from tests.kit.load.memcache_client import BareMemcached
@@ -210,6 +210,21 @@ def test_a_node_takes_no_write_behind_the_position_in_a_managed_datastore(nodes)
     second.start(wait=False)
     wait_for(lambda: first.call("mget", "filler:0", "late") == [b"value:0", None], 30)
     assert not set_aside_at(first)
+    for node in first, second:
+        node.stop()
+    shutil.rmtree(damage.data_dir(first) / "log")
+    for path in damage.data_dir(first).glob("cluster-map.json*"):
+        path.unlink()
+    first.start(wait=False)
+    wait_for(lambda: "cluster-map.json" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+
+
+def test_a_node_without_a_log_scans_its_managed_datastore_again_after_a_rollback(nodes):
+    (node,) = started(nodes, {"dc1": {"r1": 1}}, **CONF)
+    node.stop()
+    assert is_claimed(folder := damage.data_dir(node) / "datastore")
+    assert node.command("recover", "--restored", "--conf", str(node.conf_path)).returncode == 0
+    assert not is_claimed(folder)
 
 
 @pytest.mark.parametrize("racks", [{"r1": 1}, {"r1": 1, "r2": 1}], ids=["one rack", "two racks"])

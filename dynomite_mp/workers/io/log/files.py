@@ -50,7 +50,7 @@ STATX: Final = struct.Struct("=I76xqI164x")  # which fields are valid, and the b
 def mark_as_copies(data_dir: Path) -> int:
     """Have the node doubt its files when it next opens them. Return the number of marked folders. Raise OSError."""
     shards = [path.parent for path in log_directory(data_dir).glob("*/ballot")]
-    shards += [data_dir] * (data_dir / "identity").exists()
+    shards += [folder for folder in (data_dir, directory_of(data_dir)) if (folder / "identity").exists()]
     for shard in shards:
         ShardFiles(shard).mark_as_copy()
     return len(shards)

@@ -19,7 +19,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.datastore_check import DatastoreCheck
 from dynomite_mp.workers.io.datastore_link import IS_SHARED, IS_UNCHECKED
-from dynomite_mp.workers.io.log.files import claim, claim_folder, is_claimed, last_generation_in
+from dynomite_mp.workers.io.log.files import claim, claim_folder, drop_claim, is_claimed, last_generation_in
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.inspection import identify
 from dynomite_mp.workers.io.moves.map_keeper import MISPLACES, Follow, MapKeeper, datastore_address_of, hashing_of
@@ -81,6 +81,12 @@ class WorkerMoves:
         self._last_generation = last_generation_in(log_directory(context.data_dir)) if obstacle else 0
         self._is_unclaimed = bool(obstacle and self._writes_without_log and context.datastore)
         self._is_unclaimed &= claim_folder(context).is_dir()  # otherwise the datastore keeps no files
+        self._first_map = stored.map
+        if self._keeper is not None and stored.map is not None and stored.map.layout.has_log:
+            try:  # an operator may have put that map beside a claim
+                drop_claim(claim_folder(context))
+            except OSError as failure:
+                log.error("%s cannot be deleted: %s; check the disk of data_dir", failure.filename, failure.strerror)
         self._check = DatastoreCheck(
             context, self._placement, self.identify_datastore, self._follow_placement, is_new=is_new,
             may_miss_map=self._is_unclaimed and not is_claimed(claim_folder(context)),
@@ -250,9 +256,10 @@ class WorkerMoves:
         is_outvoted = bool(self._placement.objection)
         self._suspend_log()
         self.suspend_datastore(self.suspension)
-        if self._is_unclaimed and self._keeper is not None and not self.suspension:
+        if self._is_unclaimed and self._keeper is not None and not (self.suspension or self._check.reads_positions):
             self._is_unclaimed = False
-            claim(claim_folder(self._context))
+            if self._stored().map == self._first_map and not self._has_later_datastore:
+                claim(claim_folder(self._context))
         ACCESS.is_refused = self.shares_datastore
         self._context.port.slab.set_gauge("datastore_refused", self.shares_datastore)
         if self._keeper is not None:
