@@ -25,8 +25,8 @@ CONF = QUICK | {"datastore_persistence": "aof_everysec"}
 
 @pytest.fixture
 def stores():
-    with BareStore() as one, BareStore() as other, BareStore() as third:
-        yield one, other, third
+    with BareStore() as one, BareStore() as other, BareStore() as third, BareStore() as fourth:
+        yield one, other, third, fourth
 
 
 def servers_of(store):
@@ -217,6 +217,28 @@ def test_a_node_takes_no_write_behind_the_position_in_a_managed_datastore(nodes)
         path.unlink()
     first.start(wait=False)
     wait_for(lambda: "cluster-map.json" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+
+
+@pytest.mark.parametrize("racks", [{"r1": 2}, {"r1": 2, "r2": 1}], ids=["one rack", "two racks"])
+def test_a_new_disk_serves_the_keys_that_a_removal_has_added_to_its_tokens(nodes, stores, racks):
+    members = nodes.cluster({"dc1": racks}, **CONF)
+    for node, store in zip(members, stores, strict=False):
+        node.conf["servers"] = servers_of(store)
+        node.write_conf()
+        node.start(wait=False)
+    first, removed, *others = members
+    wait_for(lambda: all(set_in_redis(first, b"key:%d" % number) for number in range(60)), 30)
+    (new,) = start_waiting(nodes, first, [("dc2", "r1")], servers=servers_of(stores[3]))
+    change(first, add=[new], remove=[removed])
+    for node in removed, new, *others, first:
+        node.stop()
+    damage.lose_disk(first)
+    count = first.log().count("topology change that this node does not know")
+    first.start(wait=False)
+    wait_for(lambda: first.log().count("topology change that this node does not know") > count, 30)
+    for node in new, *others:
+        node.start(wait=False)
+    wait_for(lambda: first.call("exists", *(b"key:%d" % number for number in range(60))) == 60, 30)
 
 
 def test_a_node_without_a_log_scans_its_managed_datastore_again_after_a_rollback(nodes):

@@ -108,7 +108,8 @@ class MapKeeper:
         mover, stored = self._mover, self._mover.store.stored
         is_hiding = bool(stored.pinned) and would_hide_keys(stored.pinned, stored.id, self._told())
         may_unpin = is_hiding or (bool(stored.pinned) and self.has_other_hashing)
-        self._is_unchecked &= stored.map is None
+        if stored.map is not None or self.has_lost_map:  # the file's tokens then say nothing about the keys
+            self._is_unchecked = self._has_others_keys = False
         if (may_unpin or (self._is_unchecked and self._is_sharded and mover.is_member)) and not self._is_inspecting:
             self._is_inspecting = True
             self.orders.spawn(self._inspect(may_unpin))
