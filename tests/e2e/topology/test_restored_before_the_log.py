@@ -269,6 +269,23 @@ def test_a_node_that_has_lost_only_its_map_keeps_its_log_and_its_unsent_deletion
     assert not set_aside_at(first)
 
 
+def test_an_added_node_that_has_lost_only_its_map_keeps_its_log_and_its_unsent_deletion(nodes):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, **CONF)
+    fill(first, 10)
+    (added,) = start_waiting(nodes, first, [("dc2", "r1")])
+    change(first, add=[added])
+    first.stop()
+    wait_for(lambda: added.call("del", "filler:0") == 1, 30)
+    added.stop()
+    for path in damage.data_dir(added).glob("cluster-map.json*"):
+        path.unlink()
+    count = added.log().count("serving clients")
+    added.start(wait=False)
+    wait_for(lambda: added.log().count("serving clients") > count, 30)
+    first.start(wait=False)
+    wait_for(lambda: [node.call("exists", "filler:0", "filler:1") for node in (first, added)] == [1, 1], 30)
+
+
 @pytest.mark.parametrize("is_noticed", [True, False])
 def test_the_replicas_of_a_cache_end_equal(nodes, is_noticed):
     def ask(host, port, request):
