@@ -130,7 +130,7 @@ class WorkerLog:
             self._service.suspend(self._is_suspended)
 
     async def forget(self) -> None:
-        """The node starts without the log. One with the logs of a topology change waits for that change's map."""
+        """The node starts without the log. It keeps the logs of a topology change until it has the map."""
         had_map = self.has_map or last_generation_in(self._directory)
         if self._directory.exists() and not (had_map and self.is_wanted):
             await asyncio.wait([self._spawn(forget_log(self._context, self._directory))], timeout=FORGET_S)
