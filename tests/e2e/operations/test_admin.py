@@ -122,8 +122,13 @@ def test_promtool_accepts_the_metrics_of_a_node(node: Node) -> None:
 
 def test_ready_follows_the_datastore(node: Node) -> None:
     assert ask(node, "/health/ready")[0] == 200
-    os.kill(node.pid_of("datastore"), signal.SIGKILL)
-    wait_for(lambda: ask(node, "/health/ready")[0] == 503, what="the node to be unready")
+    datastore, supervisor = node.pid_of("datastore"), node.pid
+    os.kill(supervisor, signal.SIGSTOP)  # otherwise the datastore may be back between two requests
+    try:
+        os.kill(datastore, signal.SIGKILL)
+        wait_for(lambda: ask(node, "/health/ready")[0] == 503, what="the node to be unready")
+    finally:
+        os.kill(supervisor, signal.SIGCONT)
     wait_for(lambda: ask(node, "/health/ready")[0] == 200, what="the node to be ready again")
     assert ask(node, "/health/live")[0] == 200
     assert metrics(node)["process_restarts_total"] == 1
