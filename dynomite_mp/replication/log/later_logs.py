@@ -11,7 +11,7 @@ from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.replication.datacenters.origins import is_earlier_shard
 from dynomite_mp.replication.log.stored_state import record_in
 
-PROBLEM: Final = "its datastore is from after a topology change that this node does not know"
+PROBLEM: Final = "its data is from after a topology change that this node does not know"
 ADVICE: Final = (
     "start a node that has the cluster map, or restore cluster-map.json. If no copy is left, see "
     '"The cluster map" in the manual'

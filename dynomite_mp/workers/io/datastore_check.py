@@ -19,11 +19,10 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.datastore.question import DatastoreUnreachable, Refused, Requests, answer
 from dynomite_mp.node.paths import log_directory
-from dynomite_mp.replication.datacenters.origins import generation_of
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.io.log.files import log_ids_in
+from dynomite_mp.workers.io.log.files import log_ids_in, map_version_of
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import (
@@ -42,10 +41,8 @@ IDLE_S: Final = 10  # a running node uses its named connection every second; tha
 
 
 def _map_version(name: str, position: bytes) -> int:
-    """A generation is the version with which its change has begun. Its log starts after a pause and a switch."""
-    if not (generation := generation_of(name)):
-        return int(name == NAME)
-    return generation + 2 if (record := record_in(position)) and record.seq > 1 else generation
+    record = record_in(position)
+    return 1 if name == NAME else map_version_of(name, has_started=record is not None and record.seq > 1)
 
 
 class DatastoreCheck:

@@ -269,6 +269,38 @@ def test_a_node_that_has_lost_only_its_map_keeps_its_log_and_its_unsent_deletion
     assert not set_aside_at(first)
 
 
+@pytest.mark.parametrize("map_left", ["none", "earlier change", "same change"])
+def test_a_node_keeps_a_later_log_although_no_position_shows_its_change(nodes, map_left):
+    first, remote = started(nodes, {"dc1": {"r1": 1}, "dc2": {"r1": 1}}, **CONF)
+    fill(first, 10)
+    wait_for(lambda: read_stored(damage.data_dir(first)).pinned)
+    others = [remote]
+    for datacenter in ("dc3", "dc4") if map_left == "earlier change" else ("dc3",):
+        before = read_stored(damage.data_dir(first))
+        others += start_waiting(nodes, first, [(datacenter, "r1")])
+        change(first, add=others[-1:])
+    for node in others:
+        node.stop()
+    wait_for(lambda: set_in_redis(first, b"unsent"), 30)
+    first.stop()
+    after = read_stored(damage.data_dir(first))
+    for path in damage.data_dir(first).glob("cluster-map.json*"):
+        path.unlink()
+    if map_left == "same change":
+        begun = ClusterMap(0, 0, 0, before.pinned).begun(after.map.nodes, (), 0, after.map.cluster)
+        write_stored(damage.data_dir(first), replace(after, map=begun))
+    elif map_left == "earlier change":
+        write_stored(damage.data_dir(first), before)
+    damage.lose_datastore(first)
+    first.start(wait=False)
+    wait_for(lambda: "cluster-map.json" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+    assert not set_in_redis(first, b"late")
+    for node in others:
+        node.start(wait=False)
+    wait_for(lambda: first.call("get", "filler:0") == b"value:0", 30)
+    wait_for(lambda: any(b"unsent" in path.read_bytes() for path in damage.data_dir(first).glob("lost-writes/*")), 30)
+
+
 def test_an_added_node_that_has_lost_only_its_map_keeps_its_log_and_its_unsent_deletion(nodes):
     (first,) = started(nodes, {"dc1": {"r1": 1}}, **CONF)
     fill(first, 10)

@@ -91,9 +91,16 @@ def shards_in(directory: Path) -> list[str]:
     return [path.name for path in directory.glob("*") if path.is_dir() and SHARD_NAME.fullmatch(path.name)]
 
 
-def last_generation_in(directory: Path) -> int:
-    """Return the highest generation of a log. The cluster's map has reached that version."""
-    return max(map(generation_of, shards_in(directory)), default=0)
+def map_version_in(directory: Path) -> int:
+    """Return the version that the map has reached, as the logs show. Only a replica claims a log's files."""
+    logs = ((name, (directory / name / "identity").exists()) for name in shards_in(directory))
+    return max((map_version_of(name, has_started=has_started) for name, has_started in logs), default=0)
+
+
+def map_version_of(shard: str, *, has_started: bool) -> int:
+    """A generation is the version with which its change has begun. Its log starts after a pause and a switch."""
+    generation = generation_of(shard)
+    return generation + 2 if generation and has_started else generation
 
 
 def log_ids_in(directory: Path) -> set[int]:

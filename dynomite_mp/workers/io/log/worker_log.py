@@ -21,7 +21,7 @@ from dynomite_mp.replication.log.node import LogNode
 from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
-from dynomite_mp.workers.io.log.files import last_generation_in, mark_as_copies
+from dynomite_mp.workers.io.log.files import map_version_in, mark_as_copies
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
 from dynomite_mp.workers.io.log.members import with_remembered
 from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_rows
@@ -34,7 +34,6 @@ from dynomite_mp.workers.links.peer_link import PeerLink
 log = logging.getLogger("dynomite_mp.io")
 
 FORGET_S: Final = 2.0  # the node starts although its datastore does not answer
-OPEN_POLL_S = 0.05
 
 
 class WorkerLog:
@@ -71,8 +70,12 @@ class WorkerLog:
 
     @property
     def has_map(self) -> bool:
-        """With a map, a change deletes the logs that it replaces (replication.moves.local_steps)."""
         return self._views.stored.map is not None
+
+    @property
+    def _has_had_map(self) -> bool:
+        """Then only the map tells which logs the node no longer needs (replication.moves.local_steps)."""
+        return self.has_map or bool(map_version_in(self._directory))
 
     @property
     def node(self) -> LogNode | None:
@@ -105,16 +108,8 @@ class WorkerLog:
             service, self._swapped = self._service, (topology, links)
             service.swap(topology, links)
             service.suspend(self._is_suspended)
-            if not self.has_map:
-                self._spawn(self._forget_former_shards(service))
-
-    async def _forget_former_shards(self, service: LogService) -> None:
-        """Logs of a later generation stay while a replica cannot open, because their positions may be the reason."""
-        while last_generation_in(self._directory) and not all(one.is_open for one in service.node.replicas.values()):
-            await asyncio.sleep(OPEN_POLL_S)
-            if self.has_map:
-                return
-        await forget_former_shards(self._context, self._directory, lambda: service.node)
+            if not self._has_had_map:
+                self._spawn(forget_former_shards(self._context, self._directory, lambda: service.node))
 
     def _restart(self) -> None:
         """A data path cannot leave the log. So this worker drains, and the supervisor starts another."""
@@ -131,8 +126,7 @@ class WorkerLog:
 
     async def forget(self) -> None:
         """The node starts without the log. It keeps the logs of a topology change until it has the map."""
-        had_map = self.has_map or last_generation_in(self._directory)
-        if self._directory.exists() and not (had_map and self.is_wanted):
+        if self._directory.exists() and not (self._has_had_map and self.is_wanted):
             await asyncio.wait([self._spawn(forget_log(self._context, self._directory))], timeout=FORGET_S)
 
     async def leave(self, end_s: float) -> None:

@@ -19,7 +19,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.io.datastore_check import DatastoreCheck
 from dynomite_mp.workers.io.datastore_link import IS_SHARED, IS_UNCHECKED
-from dynomite_mp.workers.io.log.files import claim, claim_folder, drop_claim, is_claimed, last_generation_in
+from dynomite_mp.workers.io.log.files import claim, claim_folder, drop_claim, is_claimed, map_version_in
 from dynomite_mp.workers.io.log.worker_log import WorkerLog
 from dynomite_mp.workers.io.moves.inspection import identify
 from dynomite_mp.workers.io.moves.map_keeper import MISPLACES, Follow, MapKeeper, datastore_address_of, hashing_of
@@ -78,7 +78,8 @@ class WorkerMoves:
         self._logs, is_new = logs, not self._has_used_datastore()
         stored = self._stored()
         is_upgraded = bool(stored.hashing) and not stored.data_store  # a managed datastore has no address either
-        self._last_generation = last_generation_in(log_directory(context.data_dir)) if obstacle else 0
+        self._logs_version = map_version_in(log_directory(context.data_dir)) if obstacle else 0
+        self._awaits_map = False
         self._is_unclaimed = bool(obstacle and self._writes_without_log and context.datastore)
         self._is_unclaimed &= claim_folder(context).is_dir()  # otherwise the datastore keeps no files
         self._first_map = stored.map
@@ -102,21 +103,24 @@ class WorkerMoves:
     def _writes_without_log(self) -> bool:
         return self._views.is_member and not has_replicas(self._views.view.topology)
 
-    @property
-    def _shown_version(self) -> int:
-        """The version that the map must have reached, by this node's logs and positions."""
-        return max(self._last_generation, self._check.map_version)
+    def _lacks(self, version: int) -> bool:
+        """Return whether the map is older than that version. A new log counts once this worker routes by it."""
+        routed = self._views.stored.map
+        if version <= (routed.version if routed else 0):
+            return False
+        known = self._stored().map
+        if known is None or (known.layout.has_log and (routed is None or routed.generation != known.generation)):
+            return True
+        return version > known.version
 
     @property
     def _has_later_datastore(self) -> bool:
-        known = self._stored().map if self._shown_version else None
-        if known is not None and known.layout.has_log:  # it counts once this worker routes by it
-            known = self._views.stored.map
-        return self._shown_version > (known.version if known else 0)
+        return self._lacks(max(self._logs_version, self._check.map_version))
 
     @property
     def _has_lost_map(self) -> bool:
-        return self._writes_without_log and self._has_later_datastore
+        """Such a node serves, writes and deletes nothing. A replica finds later positions itself (later_logs)."""
+        return self._has_later_datastore if self._writes_without_log else self._lacks(self._logs_version)
 
     @property
     def suspension(self) -> str:
@@ -250,10 +254,10 @@ class WorkerMoves:
         """With another hash than its keys have, a full sync or a repair would copy and delete the wrong ones."""
         has_other_hashing = self._keeper is not None and self._keeper.has_other_hashing
         may_share = self.shares_datastore or self._check.is_pending or self._placement.is_duplicate
-        self._logs.suspend(may_share or has_other_hashing or self._placement.may_be_clone)
+        self._logs.suspend(may_share or has_other_hashing or self._placement.may_be_clone or self._awaits_map)
 
     def _follow_placement(self) -> None:
-        is_outvoted = bool(self._placement.objection)
+        is_outvoted, self._awaits_map = bool(self._placement.objection), self._has_lost_map
         self._suspend_log()
         self.suspend_datastore(self.suspension)
         if self._is_unclaimed and self._keeper is not None and not (self.suspension or self._check.reads_positions):
@@ -264,11 +268,11 @@ class WorkerMoves:
         self._context.port.slab.set_gauge("datastore_refused", self.shares_datastore)
         if self._keeper is not None:
             self._keeper.may_claim = not self._check.is_pending
-            self._keeper.has_lost_map = self._has_lost_map
+            self._keeper.has_lost_map = self._awaits_map
             self._keeper.set_outvoted(is_outvoted)
             self._keeper.service.wake()
         else:
-            is_member = self._views.is_member and not self._has_lost_map
+            is_member = self._views.is_member and not self._awaits_map
             self._path.answers.set_gate(MISPLACES if is_outvoted else OPEN if is_member else NO_MEMBER)
             self._context.port.slab.set_gauge("outside_cluster", is_outvoted)
 
@@ -303,7 +307,8 @@ class WorkerMoves:
 
     def tick(self) -> tuple[str, ...]:
         """To be called once a second. Returns the alerts for `status`."""
-        if self._shown_version and self._writes_without_log:  # a map may have ended the wait without a new topology
+        if self._awaits_map:  # a map without a new topology may have ended the wait, or an operator
+            self._logs_version = map_version_in(log_directory(self._context.data_dir))
             self._follow_placement()
         alerts = self._keeper.tick() if self._keeper is not None else ()
         alerts += (SCANS,) * (self.suspension == IS_UNCHECKED and self._check.has_answered)
