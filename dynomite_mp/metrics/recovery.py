@@ -57,7 +57,7 @@ def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:
         reason = f"{', '.join(holders)} sends moved keys again when their lost shard runs; start its nodes, and wait"
         return {"reason": reason, "waits_for": [], "choices": []}
     if not absent and (holders := topology.get("last_copies")):
-        reason = f"{', '.join(holders)} keeps moved keys that their new shard has lost"
+        reason = f"{', '.join(holders)} keeps moved keys that their shard has lost"
         choice = {"option": "--accept-loss", "nodes": [], "gives_up": LAST_COPIES}
         return {"reason": reason, "waits_for": [], "choices": [choice]}
     if not absent:

@@ -68,7 +68,7 @@ class Report(NamedTuple):
     """The shards whose replica at this node has lost writes, or is being filled by another datacenter. During a change:
     the shards whose successors must report a loss."""
     has_last_copies: bool = False
-    """It keeps moved keys, because their new shard is lost or incomplete."""
+    """It keeps moved or copied keys, because their shard is lost or incomplete."""
     returns_keys: bool = False
     """No replica is known to have some of the keys that it has given away. It sends them when their shard runs."""
     switched: dict[str, Sequence[tuple[int, int]]] = {}
@@ -81,6 +81,8 @@ class Report(NamedTuple):
     """With `positions`: the id of the last delayed flush of each of its replicas, by slot."""
     histories: dict[str, tuple[int, Sequence[tuple[int, int]]]] = {}
     """For each shard in `led`: the id of its log, and its last terms with their first entries."""
+    has_started_empty: bool = False
+    """During a change: one of its shards has lost all keys, and no operator has accepted that."""
 
 
 class Decided(NamedTuple):

@@ -1,14 +1,14 @@
-"""Keeps a node that has lost its cluster map from starting a log with the tokens of its file.
+"""Keeps a node whose cluster map is lost or old away from the keys of a later generation, which their positions show.
 
-Its datastore has the keys and the positions of a later generation. Writes to an earlier log would change those keys
-behind those positions, and would be lost when the node learns the map.
+Writes to an earlier log would change those keys behind those positions, and would be lost when the node learns the
+map. An earlier change would delete them.
 """
 
 from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
 from dynomite_mp.protocol.log.entries import RESERVED
-from dynomite_mp.replication.datacenters.origins import is_earlier_shard
+from dynomite_mp.replication.datacenters.origins import generation_of, is_earlier_shard
 from dynomite_mp.replication.log.stored_state import record_in
 
 PROBLEM: Final = "its data is from after a topology change that this node does not know"
@@ -35,3 +35,34 @@ class LaterLogs:
             self._found = [RESERVED + name.encode() for name, record in later.items() if record and record.seq > 1]
         if self._found:
             raise DatastoreTrouble(PROBLEM, ADVICE)
+
+
+def map_version_of(shard: str, *, has_started: bool) -> int:
+    """Return the version that the map has reached if that shard has a log. A generation is the version with which its
+    change has begun, and its log starts after a pause and a switch."""
+    generation = generation_of(shard)
+    return generation + 2 if generation and has_started else generation
+
+
+def map_version_at(shard: str, position: bytes) -> int:
+    record = record_in(position)
+    return map_version_of(shard, has_started=record is not None and record.seq > 1)
+
+
+class LaterPositions:
+    """For a node's part in a change. One scan is enough, because a running node stores no position beyond its map."""
+
+    def __init__(self) -> None:
+        self._versions: dict[bytes, int] | None = None  # by key
+
+    def exceed(self, version: int) -> list[bytes]:
+        return [key for key, shown in (self._versions or {}).items() if shown > version]
+
+    def allow(self, version: int) -> bool:
+        return self._versions is not None and not self.exceed(version)
+
+    def read(self, datastore: Datastore, version: int) -> Job[None]:
+        yield from datastore.open()
+        if self._versions is None or (yield from datastore.missing(self.exceed(version))):
+            positions = (yield from datastore.positions()).items()
+            self._versions = {RESERVED + name.encode(): map_version_at(name, one) for name, one in positions}

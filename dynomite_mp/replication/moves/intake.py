@@ -3,7 +3,9 @@
     delete leftovers of those ranges --> transfer.Transfer for each shard --> store the first records of the new logs
 
 An Intake lives as long as its datastore connection and its change. Whatever interrupts it, the next one starts over.
-That deletes the copy, which may be the last one. So silence ends an Intake only once a replica of its source is heard.
+That deletes the copy, which may be the last one. So an Intake deletes keys only while each source has a replica that
+reports, on the same map, that it is in sync and has not lost all keys. Silence ends an Intake only once a replica of
+its source is heard.
 """
 
 import math
@@ -13,7 +15,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import COMMAND, Position
-from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled
+from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
@@ -27,6 +29,7 @@ AGAIN_MS: Final = 200  # until a pull is repeated
 KEY_BYTES: Final = 256  # each key counts so much more against the rate, for the CPU time that it takes
 DELETED_KEYS: Final = {True: 500, False: 4096}  # in one page, by whether the rate is limited
 SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
+EMPTY_SOURCE: Final = "its source %s has lost all keys, so it keeps those that it has copied; run `dynomite-mp recover`"
 FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
 
 
@@ -97,6 +100,8 @@ class Intake:
         self._record = new_record(host)
         self._sources = self._find_sources(failures)
         self._has_begun = False
+        self._obstacle = ""  # to the deletion of leftovers
+        self.has_last_copies = False
         self._jobs: set[Job[None]] = set()  # see Transfer.forget_links
         self._pause = 0  # the map's version in the stored first records
         self._leftovers = 0  # the cursor of their deletion
@@ -143,7 +148,7 @@ class Intake:
         if is_ready and now_ms < self._scanning_ms + self._host.sync_ms:
             return "its datastore is writing the keys to disk"
         if is_ready or not self._has_begun:
-            return "" if is_ready else "it is deleting old keys of the ranges that it gains"
+            return "" if is_ready else self._obstacle or "it is deleting old keys of the ranges that it gains"
         late_ms = now_ms - 2 * self._limits.silence_ms
         waiting = [one for one in self._sources if one.pull and not one.pulled]
         reasons = [one.trouble for one in transfers if one.trouble]
@@ -174,6 +179,17 @@ class Intake:
             self._jobs = jobs
             for source in self._sources:
                 source.transfer.forget_links()
+
+    def note_reports(self, heard: Mapping[str, Report]) -> None:
+        """Call this before `next_job`, with the reports of the nodes that can be heard."""
+        self._obstacle, self.has_last_copies = "", False
+        for source in () if self._has_begun else self._sources:
+            reports = [heard[node.id] for node in source.nodes if node.id in heard]
+            if not any(report.is_serving for report in reports):
+                what = "cannot send keys: it is not in sync" if reports else "does not answer"
+                self._obstacle = f"its source {source.nodes[0].address} {what}"
+            elif any(report.has_started_empty for report in reports):
+                self._obstacle, self.has_last_copies = EMPTY_SOURCE % source.nodes[0].address, True
 
     def on_answer(self, answer: Pulled | Declined) -> None:
         for source in self._sources:
@@ -228,7 +244,7 @@ class Intake:
         if 0 < self._pause < version:
             return self._withdraw_positions()
         if not self._has_begun:
-            return self._begin(now_ms) if now_ms >= self._page_ms else None
+            return self._begin(now_ms) if now_ms >= self._page_ms and not self._obstacle else None
         source = min((one for one in self._sources if one.pulled), key=lambda one: one.sent_ms, default=None)
         return self._take(source, now_ms) if source is not None else None
 

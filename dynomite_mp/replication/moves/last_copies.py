@@ -51,12 +51,13 @@ def with_copies(before: Stored, after: Stored) -> Stored:
 
 
 class Holders:
-    """What the reports of the nodes that can be heard show about the keys that a former owner has given away."""
+    """What the reports of the nodes that can be heard show about the keys that a node no longer owns."""
 
     def __init__(self, stored: Stored, reports: Mapping[str, Report | None], *, is_cache: bool) -> None:
         assert stored.map is not None
         self._map, self._layout, self._reports = stored.map, stored.map.layout, reports
         self._given, self._returned = () if is_cache else stored.given, stored.returned
+        self._leftovers = without(stored.held, self._layout.ranges_of(stored.id))
         self._shards = [shard for own in self._layout.shards.values() for shard in own]
 
     def _of_replicas(self, shard: Shard) -> list[Report]:
@@ -105,19 +106,26 @@ class Holders:
                 missing = without(missing, shard.ranges)
         return next(((shard, ranges) for shard in led if (ranges := common(shard.ranges, missing))), None)
 
-    def served(self) -> Ranges | None:
-        """Return the tokens that a complete shard serves in some datacenter. None until all living members are in
-        sync."""
-        serving = {one for one, report in self._reports.items() if report is not None and report.is_serving}
-        if any(one not in serving and one not in self._map.dead for one in self._map.voters):
-            return None
+    @property
+    def are_in_sync(self) -> bool:
+        """Whether all members serve, apart from those that are declared lost."""
+        reports = (self._reports.get(one) for one in self._map.voters if one not in self._map.dead)
+        return all(report is not None and report.is_serving for report in reports)
+
+    def are_running(self, ranges: Ranges) -> bool:
+        """Return whether a replica serves each of these tokens, with or without their keys."""
+        running = (shard for shard in self._shards if any(one.is_serving for one in self._of_replicas(shard)))
+        return not without(ranges, union(*(shard.ranges for shard in running)))
+
+    def unserved(self) -> Ranges:
+        """Return the tokens of the leftovers that no complete shard serves in any datacenter."""
         found = []
         for shard in self._shards:
             own = [report for report in self._of_replicas(shard) if report.is_serving]
             if own and not any(shard.name in report.incomplete for report in own):
                 held = self._held(shard, self._of_leaders(shard) or own)
                 found.append(without(shard.ranges, without(self._given, held)))
-        return union(*found)
+        return without(self._leftovers, union(*found))
 
 
 class LastCopies:

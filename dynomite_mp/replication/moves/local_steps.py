@@ -3,16 +3,13 @@
     copying      it copies the ranges that it gains (intake.py)
     paused       it holds requests --> drained --> all are drained: it reports its positions
                  --> all positions agree: it freezes its replicas --> stores the first records --> prepared
-    no change    it deletes the keys and logs that it no longer needs; if their new shard has started empty, it first
-                 sends the keys again (last_copies.py)
+    no change    it deletes the keys and logs that it no longer needs (cleanup.py)
 
 A node that has missed a switch first saves the writes that it has acknowledged since (missed_switch.py).
 
 Invariants:
 - from its report "prepared" until it knows the next map, a node changes no key. That also holds after a restart;
-- it deletes keys that it has served only after every member has reported that its new replicas are in sync,
-  apart from members that the operator has declared lost;
-- it deletes those keys only if a shard that has them is in sync, and has lost no writes that no operator has given up.
+- it copies and deletes nothing while its datastore has a position that is later than its map.
 """
 
 import logging
@@ -21,33 +18,35 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from dynomite_mp.datastore.interface import Datastore, DatastoreTrouble, Job
+from dynomite_mp.datastore.interface import DatastoreTrouble, Job
 from dynomite_mp.protocol.log.entries import RESERVED, Position
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.datacenters.copied_part import has_part_of_keys
+from dynomite_mp.replication.log.later_logs import ADVICE, PROBLEM, LaterPositions
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import CLOCK_NOTE_MS
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.log.replica import Replica
-from dynomite_mp.replication.log.shards import is_configured
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
+from dynomite_mp.replication.moves.cleanup import Cleanup, former_shards
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.intake import NAME, Intake, delete_keys, deletion_ms, new_record
-from dynomite_mp.replication.moves.last_copies import Holders, LastCopies
-from dynomite_mp.replication.moves.merging import Sender, leaders_of, serving_leader
+from dynomite_mp.replication.moves.intake import NAME, Intake
+from dynomite_mp.replication.moves.last_copies import Holders
+from dynomite_mp.replication.moves.merging import Sender, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep
-from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, union, without
+from dynomite_mp.replication.moves.ranges import EVERYTHING, union
 from dynomite_mp.replication.moves.restored_files import doubt_votes, note_restored_map
 from dynomite_mp.replication.moves.transfer import Interrupted
 
 log = logging.getLogger("dynomite_mp.io")
 
 NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, run `dynomite-mp recover`"
-LAST_COPIES: Final = "it keeps moved keys that their new shard has lost; run `dynomite-mp recover`"
+LAST_COPIES: Final = "it keeps moved keys that their shard has lost; run `dynomite-mp recover`"
+NO_HOLDER: Final = "it keeps other shards' keys until it hears a replica of them that is in sync"
 RETURNS_KEYS: Final = "it sends moved keys again, because their new shard has lost them"
 OLD_WRITES: Final = "it has writes from before it learned of the last switch; every other datacenter needs its leaders"
 
@@ -69,14 +68,14 @@ class LocalSteps:
         self._is_connected = False
         self._job: Job[None] | None = None
         self._intake: Intake | None = None
-        self._returning: LastCopies | None = None
+        self._cleanup: Cleanup | None = None
+        self._later = LaterPositions()
         self._old_writes: OldWrites | None = None
         self._failures = 0
         self._trouble = ""
         self._now_ms = self._next_ms = self._exchange_ms = self._connects_ms = 0.0
         self._noted_ms = 0  # the clock's last stored reading
         self._connection = 0  # of the log, when its datastore was last checked for leftovers
-        self._cleaning: tuple[Datastore, int] | None = None  # with the cursor
         self._is_drained = False
         self._unchecked: set[str] = set()  # replicas whose connections have not answered since the first records
         # It may have reported that it is prepared before it was restarted.
@@ -98,8 +97,8 @@ class LocalSteps:
     @property
     def is_working(self) -> bool:
         """Whether it is copying or deleting keys."""
-        is_deleting = self._cleaning and not self._store.stored.awaits_others
-        return bool(is_deleting or self._returning or self._old_writes or (self._intake and self._intake.ranges))
+        is_cleaning = self._is_connected and self._cleanup and (self._cleanup.is_deleting or self._cleanup.returning)
+        return bool(is_cleaning or self._old_writes or (self._intake and self._intake.ranges))
 
     @property
     def _has_no_log(self) -> bool:
@@ -115,7 +114,7 @@ class LocalSteps:
 
     def on_map(self, before: ClusterMap, after: ClusterMap) -> None:
         self._is_drained, self._is_frozen, self._noted_ms = False, False, 0
-        self._cleaning = self._returning = self._old_writes = None
+        self._cleanup = self._old_writes = None
         if not self._takes_part or before.next_generation != after.next_generation:
             self._intake, self._failures, self._trouble, self._next_ms = None, 0, "", 0.0
             self._job, self._is_connected = None, False
@@ -131,7 +130,7 @@ class LocalSteps:
     def on_datastore(self, is_connected: bool) -> None:
         if self._intake is not None:
             self._give_up("its datastore was disconnected")
-        self._is_connected, self._job, self._cleaning, self._returning = is_connected, None, None, None
+        self._is_connected, self._job, self._cleanup = is_connected, None, None
 
     def on_replies(self, replies: Any) -> None:
         """Pass the datastore's replies to the job. None starts the job."""
@@ -151,7 +150,7 @@ class LocalSteps:
             self._intake.on_answer(answer)
 
     def on_merged(self, merged: Merged) -> None:
-        if own := self._old_writes or self._returning:
+        if own := self._old_writes or (self._cleanup and self._cleanup.returning):
             own.sender.on_merged(merged)
 
     def on_part(self, address: str, shard: str, now_ms: float) -> None:
@@ -163,7 +162,7 @@ class LocalSteps:
 
     def _give_up(self, why: str) -> None:
         log.warning("this node starts its part of the topology change again: %s", why)
-        self._intake = self._cleaning = self._returning = self._old_writes = None
+        self._intake = self._cleanup = self._old_writes = None
         self._failures, self._trouble = self._failures + 1, why
         self._next_ms = self._now_ms + self._limits.silence_ms
 
@@ -179,15 +178,19 @@ class LocalSteps:
         self._host.connect(self.is_active)
         self.restrain()
         job = None
-        if self._store.stored.old_writes:
+        if not self.is_active:
+            self._cleanup = None
+        elif self._store.stored.old_writes:
             try:
                 job = self._save_old_writes(cluster_map, reports)
             except OSError as failure:
                 self._give_up(str(failure))
-        elif self._takes_part:
-            job = self._pause(cluster_map, reports) if cluster_map.is_paused else self._copy(cluster_map)
-        elif self.is_active:
-            job = self._clean(cluster_map, reports)
+        elif self._takes_part and cluster_map.is_paused:
+            job = self._pause(cluster_map, reports)
+        elif not self._later.allow(cluster_map.version):
+            job = self._read_positions(cluster_map.version) if self._is_free else None
+        else:
+            job = self._copy(cluster_map, reports) if self._takes_part else self._clean(cluster_map, reports)
         self.restrain()
         if job is not None:
             self._job = job
@@ -215,7 +218,7 @@ class LocalSteps:
             return
         stored = replace(self._store.stored, held=EVERYTHING, has_leftovers=True, awaits_others=True)
         if self._store.save(stored):
-            self._cleaning = self._returning = None
+            self._cleanup = None
             try:
                 for copy in outdated:
                     copy.promise(may_be_outdated=False)
@@ -246,12 +249,19 @@ class LocalSteps:
     def _is_free(self) -> bool:
         return self._is_connected and self._job is None and self._now_ms >= self._next_ms
 
-    def _copy(self, cluster_map: ClusterMap) -> Job[None] | None:
+    def _read_positions(self, version: int) -> Job[None]:
+        yield from self._later.read(self._host.datastore(NAME, ()), version)
+        if self._later.exceed(version):
+            self._next_ms = self._now_ms + self._limits.silence_ms
+
+    def _copy(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         stored = self._store.stored
         if self._intake is None and self._is_free:
             intake = Intake(self._host, self._limits, cluster_map, stored.id, self._send, self._failures)
             if self._store.save(replace(stored, held=union(stored.held, intake.ranges), has_leftovers=True)):
                 self._intake = intake
+        if self._intake is not None:
+            self._intake.note_reports({one: report for one, report in reports.items() if report and self._hears(one)})
         return self._transfer(cluster_map.version, None)
 
     def _transfer(self, version: int, ends: Mapping[str, Position] | None) -> Job[None] | None:
@@ -310,39 +320,14 @@ class LocalSteps:
             replica.add_task(check(replica, self._unchecked))
 
     def _clean(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
-        stored = self._store.stored
-        if not stored.awaits_others or self._cleaning is None:
-            return self._clean_page(cluster_map) if self._is_free else None
-        holders, copies = self._holders(reports), self._returning
-        if copies is not None and holders.has_lost(copies.shard, copies.sent):
-            self._returning = None
-        if (returned := holders.kept_pages()) != stored.returned:
-            self._store.save(replace(stored, returned=returned))
-            return None
-        if self._returning is None and (receiver := holders.next_receiver()):
-            self._returning = LastCopies(self._host, *receiver, Sender(self._limits, self._send))
-        if self._returning is not None:
-            return self._return_keys(self._returning, cluster_map, reports)
-        if self._last_copies(cluster_map, holders) == ():
-            self._store.save(replace(stored, awaits_others=False, given=(), returned={}))
-        return None
+        if self._cleanup is None:
+            self._cleanup = Cleanup(self._host, self._store, cluster_map, partial(Sender, self._limits, self._send))
+        elif self._cleanup.has_deleted:
+            self._trouble = ""
+        return self._cleanup.next_job(self._now_ms, reports, self._holders(reports), is_free=self._is_free)
 
     def _holders(self, reports: Mapping[str, Report | None]) -> Holders:
         return Holders(self._store.stored, reports, is_cache=self._limits.is_cache)
-
-    def _return_keys(
-        self, copies: LastCopies, cluster_map: ClusterMap, reports: Mapping[str, Report | None]
-    ) -> Job[None] | None:
-        stored, sender = self._store.stored, copies.sender
-        sender.send(self._now_ms, list(leaders_of(copies.shard, cluster_map.layout, reports)))
-        if sender.page is not None or not self._is_free:
-            return None
-        if not copies.is_done:
-            return copies.read_page()
-        if self._store.save(replace(stored, returned=copies.added_to(stored.returned))):
-            log.warning("shard %s has its moved keys again; %d could not be merged", copies.shard.name, sender.dropped)
-            self._returning = None
-        return None
 
     def _save_old_writes(self, cluster_map: ClusterMap, reports: Mapping[str, Report | None]) -> Job[None] | None:
         def collect(writes: OldWrites) -> Job[None]:
@@ -368,50 +353,8 @@ class LocalSteps:
             self._old_writes = None
         return None
 
-    def _last_copies(self, cluster_map: ClusterMap, holders: Holders) -> Ranges | None:
-        """Return the tokens of the leftovers that no complete shard has. None: that is not known yet."""
-        stored, served = self._store.stored, holders.served()
-        return None if served is None else without(stored.held, union(served, cluster_map.layout.ranges_of(stored.id)))
-
-    def _clean_page(self, cluster_map: ClusterMap) -> Job[None]:
-        layout, me = cluster_map.layout, self._store.stored.id
-        ranges = without(self._store.stored.held, layout.ranges_of(me))
-        if self._cleaning is None:
-            datastore = self._host.datastore(NAME, ranges)
-            self._cleaning = datastore, 0
-            if (yield from datastore.open()) is not None and self._replicas and self._has_new_data_dir(cluster_map):
-                self._cleaning = None
-                return self._replicas[0].copy.promise(may_be_outdated=True)
-            if self._store.stored.awaits_others:  # so that a snapshot from this wait shows its leftovers too
-                return (yield from datastore.save(new_record(self._host)))
-        store, cursor = self._cleaning
-        if ranges:
-            cursor = yield from delete_keys(store, new_record(self._host), cursor, cluster_map.rate)
-            self._trouble = ""
-            self._cleaning, self._next_ms = (store, cursor), self._now_ms + deletion_ms(cluster_map.rate)
-            if cursor:
-                return
-        former = self.former_shards(cluster_map, me)
-        is_outdated = self._store.stored.held == EVERYTHING or not former  # else the files name the old positions
-        positions = (yield from store.positions()) if is_outdated else []
-        current = {replica.shard.name for replica in self._replicas}
-        yield self._host.forget([*former, NAME, *(one for one in positions if current and one not in current)])
-        self._host.remove_files(former)
-        self._cleaning = None
-        if self._store.save(replace(self._store.stored, held=(), has_leftovers=False)):
-            log.info("this node has deleted the keys and logs that it no longer needs")
-
-    def _has_new_data_dir(self, cluster_map: ClusterMap) -> bool:
-        """Return whether the data directory is new. The node has then left the shards of its file without a switch, so
-        `held` does not name its datastore's leftovers. With a restored map, it has never had those shards."""
-        former = self.former_shards(cluster_map, self._store.stored.id)
-        return not self._store.stored.held and (not former or any(map(is_configured, former)))
-
     def former_shards(self, cluster_map: ClusterMap, me: str) -> list[str]:
-        """Return the shards that have files at this node and are not in that map."""
-        layout = cluster_map.layout
-        current = {shard.name for shard in layout.shards[layout.nodes[me].dc]} if me in layout.nodes else set()
-        return [name for name in self._host.shards_on_disk() if name not in current]
+        return former_shards(self._host, cluster_map, me)
 
     # ---- what the others are told
 
@@ -434,19 +377,15 @@ class LocalSteps:
             report = partial(report, led=led)
         if stored.old_writes:
             return report(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)
+        if stored.map is not None and self.is_active and self._later.exceed(stored.map.version):
+            return report(waits_for=f"{PROBLEM}; {ADVICE}", has_failed=True, is_cleaning=not self._takes_part)
         if stored.map is None or not self._takes_part:
-            if self._returning is not None:
-                return report(waits_for=RETURNS_KEYS, has_last_copies=True, returns_keys=True)
-            if stored.map is not None and stored.awaits_others:
-                holders = self._holders(reports)
-                report = partial(report, returns_keys=holders.are_only_copies)
-                if self._last_copies(stored.map, holders):
-                    return report(waits_for=LAST_COPIES, has_last_copies=True)
-            return report(waits_for=(self._store_trouble or self._trouble) if stored.has_leftovers else "")
+            return report(**self._about_leftovers(reports)) if stored.map and stored.has_leftovers else report()
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
         report = partial(report, is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
         if not stored.map.is_paused:
-            return report(waits_for=self._waits_for(stored.map))
+            report = partial(report, has_last_copies=intake is not None and intake.has_last_copies)
+            return report(waits_for=self._waits_for(stored.map), has_started_empty=self.has_started_empty)
         fields: dict[str, Any] = {"is_drained": self._is_drained, "has_failed": intake is None}
         others = (one for name, one in reports.items() if name != stored.id)
         if intake is not None and self._is_drained and all(one and one.is_drained for one in others):
@@ -458,6 +397,16 @@ class LocalSteps:
                 if version == stored.map.version:
                     fields |= {"is_prepared": True, "prepared_homes": homes}
         return report(**fields)
+
+    def _about_leftovers(self, reports: Mapping[str, Report | None]) -> dict[str, Any]:
+        if self._cleanup is not None and self._cleanup.returning is not None:
+            return {"waits_for": RETURNS_KEYS, "has_last_copies": True, "returns_keys": True}
+        holders, awaits_others = self._holders(reports), self._store.stored.awaits_others
+        fields, unserved = {"returns_keys": awaits_others and holders.are_only_copies}, holders.unserved()
+        if unserved and holders.are_in_sync and (awaits_others or holders.are_running(unserved)):
+            return fields | {"waits_for": LAST_COPIES, "has_last_copies": True}
+        reason = NO_HOLDER if unserved and not awaits_others else ""
+        return fields | {"waits_for": self._store_trouble or self._trouble or reason}
 
     @property
     def _store_trouble(self) -> str:

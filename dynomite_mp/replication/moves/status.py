@@ -110,5 +110,5 @@ def alerts_of(mover: Mover) -> list[str]:
     if absent := _unreachable(mover):
         return [f"the topology change waits for {', '.join(absent)}; see dynomite-mp recover"]
     if holders := _last_copies(mover):
-        return [f"{', '.join(holders)} keeps moved keys that their new shard has lost; see dynomite-mp recover"]
+        return [f"{', '.join(holders)} keeps moved keys that their shard has lost; see dynomite-mp recover"]
     return ["the topology is changing; see dynomite-mp topology status"] if mover.map.target else []

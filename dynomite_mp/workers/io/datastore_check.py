@@ -19,10 +19,11 @@ from typing import Any, Final
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.datastore.question import DatastoreUnreachable, Refused, Requests, answer
 from dynomite_mp.node.paths import log_directory
+from dynomite_mp.replication.log.later_logs import map_version_at
 from dynomite_mp.replication.log.stored_state import record_in
 from dynomite_mp.replication.moves.intake import NAME
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
-from dynomite_mp.workers.io.log.files import log_ids_in, map_version_of
+from dynomite_mp.workers.io.log.files import log_ids_in
 from dynomite_mp.workers.io.peers.placement import PlacementWatch
 from dynomite_mp.workers.links.security import SECURITY
 from dynomite_mp.workers.links.store_stream import (
@@ -41,8 +42,7 @@ IDLE_S: Final = 10  # a running node uses its named connection every second; tha
 
 
 def _map_version(name: str, position: bytes) -> int:
-    record = record_in(position)
-    return 1 if name == NAME else map_version_of(name, has_started=record is not None and record.seq > 1)
+    return 1 if name == NAME else map_version_at(name, position)
 
 
 class DatastoreCheck:

@@ -31,8 +31,8 @@ from dynomite_mp.checked_files import content_of
 from dynomite_mp.datastore.interface import DatastoreTrouble
 from dynomite_mp.datastore.managed import directory_of
 from dynomite_mp.node.paths import log_directory
-from dynomite_mp.replication.datacenters.origins import generation_of
 from dynomite_mp.replication.log.checksums import sealed, unsealed
+from dynomite_mp.replication.log.later_logs import map_version_of
 from dynomite_mp.replication.log.stored_state import ballot_in
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.io.log.changed_keys import ChangedKeysFile
@@ -92,15 +92,9 @@ def shards_in(directory: Path) -> list[str]:
 
 
 def map_version_in(directory: Path) -> int:
-    """Return the version that the map has reached, as the logs show. Only a replica claims a log's files."""
-    logs = ((name, (directory / name / "identity").exists()) for name in shards_in(directory))
+    """Return the version that the map has reached, as the logs show. A log gets its terms when it starts."""
+    logs = ((name, (directory / name / "terms").exists()) for name in shards_in(directory))
     return max((map_version_of(name, has_started=has_started) for name, has_started in logs), default=0)
-
-
-def map_version_of(shard: str, *, has_started: bool) -> int:
-    """A generation is the version with which its change has begun. Its log starts after a pause and a switch."""
-    generation = generation_of(shard)
-    return generation + 2 if generation and has_started else generation
 
 
 def log_ids_in(directory: Path) -> set[int]:
