@@ -26,7 +26,7 @@ from dynomite_mp.metrics.coverage import SERVING, WITHOUT_LOG
 from dynomite_mp.metrics.health import is_current
 from dynomite_mp.metrics.report import NodeReport, ProcessHealth, node_id
 from dynomite_mp.metrics.survey import Survey
-from dynomite_mp.protocol.log.moves import OMITS_DATACENTER
+from dynomite_mp.protocol.log.moves import OMITS_DATACENTER, SET_ASIDE_OUTSIDE
 from dynomite_mp.replication.log.shards import has_replicas
 from dynomite_mp.replication.serving import REMOTE_LAG_MS
 
@@ -392,6 +392,6 @@ def _notices(survey: Survey) -> Iterator[Finding]:
         severity, check = (WARNING, "disk") if text.startswith(UNSYNCED) else (NOTE, "notice")
         if text.startswith(LOCKED_OUT):
             severity, check = WARNING, "certificate"
-        elif text.startswith(OMITS_DATACENTER):
+        elif text.startswith((OMITS_DATACENTER, SET_ASIDE_OUTSIDE)):
             severity, check = WARNING, "membership"
         yield Finding(severity, check, f"{_named(survey, names)}: {text}", "The node's log has more.", tuple(names))

@@ -16,7 +16,8 @@ Epoch = tuple[int, str]
 """Of a proposal: a number, and the node that has made it."""
 
 OMITS_DATACENTER: Final = "`dyn_seeds` lacks the datacenter"
-"""Begins an alert that `health` shows as a warning."""
+SET_ASIDE_OUTSIDE: Final = "writes are set aside outside the cluster"
+"""These two begin alerts that `health` shows as warnings."""
 
 
 class Envelope(NamedTuple):
@@ -68,7 +69,7 @@ class Report(NamedTuple):
     """The shards whose replica at this node has lost writes, or is being filled by another datacenter. During a change:
     the shards whose successors must report a loss."""
     has_last_copies: bool = False
-    """It keeps moved or copied keys, because their shard is lost or incomplete."""
+    """It keeps moved keys, because their new shard is lost or incomplete."""
     returns_keys: bool = False
     """No replica is known to have some of the keys that it has given away. It sends them when their shard runs."""
     switched: dict[str, Sequence[tuple[int, int]]] = {}
@@ -80,9 +81,9 @@ class Report(NamedTuple):
     flushes: dict[int, int] = {}
     """With `positions`: the id of the last delayed flush of each of its replicas, by slot."""
     histories: dict[str, tuple[int, Sequence[tuple[int, int]]]] = {}
-    """For each shard in `led`: the id of its log, and its last terms with their first entries."""
-    has_started_empty: bool = False
-    """During a change: one of its shards has lost all keys, and no operator has accepted that."""
+    """For each shard that it leads: the id of its log, and its last terms with their first entries."""
+    has_set_aside: bool = False
+    """Of a node that is no member: it has a file with writes that are set aside."""
 
 
 class Decided(NamedTuple):
@@ -153,6 +154,8 @@ class Pulled(NamedTuple):
     """The scan cannot go on. There is no position then."""
     log_id: int = 0
     """A shard that has lost all its disks begins another log, which uses the same positions again."""
+    commit: Position | None = None
+    """The last committed entry up to `position`."""
 
     @property
     def seq(self) -> int:

@@ -110,7 +110,8 @@ class Answers:
             self._send(address, Declined(pull.number, objection))
         elif pulled := (yield from self._read(address, replica, pull)):
             pulled = pulled._replace(connection=connection(), clock_ms=self._host.wall_us() // 1000)
-            pulled = pulled._replace(log_id=replica.copy.ballot.log_id)
+            commit = replica.copy.log.position_at(min(replica.copy.commit, pulled.seq))
+            pulled = pulled._replace(log_id=replica.copy.ballot.log_id, commit=commit)
             if pull.scan:
                 yield from replica.source.send_in_parts(pulled, send)
             else:

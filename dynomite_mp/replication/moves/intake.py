@@ -3,9 +3,8 @@
     delete leftovers of those ranges --> transfer.Transfer for each shard --> store the first records of the new logs
 
 An Intake lives as long as its datastore connection and its change. Whatever interrupts it, the next one starts over.
-That deletes the copy, which may be the last one. So an Intake deletes keys only while each source has a replica that
-reports, on the same map, that it is in sync and has not lost all keys. Silence ends an Intake only once a replica of
-its source is heard.
+That deletes the copy, which may be the last one (leftovers.py). So an Intake deletes keys only while each source has a
+replica that reports, on the same map, that it is in sync. Silence ends an Intake only once such a replica is heard.
 """
 
 import math
@@ -13,44 +12,22 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.entries import COMMAND, Position
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.entries import COMMAND, SEQ, Position
 from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
+from dynomite_mp.replication.moves.leftovers import NAME, Leftovers
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import Ranges, common, without
 from dynomite_mp.replication.moves.transfer import Interrupted, Transfer
 
-NAME: Final = "move"  # of the record of the move's own connection
 FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
 AGAIN_MS: Final = 200  # until a pull is repeated
 KEY_BYTES: Final = 256  # each key counts so much more against the rate, for the CPU time that it takes
-DELETED_KEYS: Final = {True: 500, False: 4096}  # in one page, by whether the rate is limited
-SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
-EMPTY_SOURCE: Final = "its source %s has lost all keys, so it keeps those that it has copied; run `dynomite-mp recover`"
+NO_LEADER: Final = "it keeps its earlier copy until it hears the leader of each source"
 FULL: Final = "its datastore is out of memory; raise maxmemory, or abort the change"
-
-
-def new_record(host: MoveHost) -> bytes:
-    """Return a new record for the move. Each connection stores its own record, so that a full datastore refuses the
-    delayed writes of an earlier one."""
-    return b"move %d" % host.wall_us()
-
-
-def delete_keys(store: Datastore, record: bytes, cursor: int, rate: int) -> Job[int]:
-    """Delete one page of the keys in the store's ranges. Return the next cursor, or 0."""
-    cursor, keys = yield from store.scan(cursor, DELETED_KEYS[rate > 0])
-    if keys:
-        yield from store.save(record)  # else a delayed deletion could run whenever no move has a record
-        yield from store.save(record, keys)
-    return cursor
-
-
-def deletion_ms(rate: int) -> float:
-    """Return the time that the rate demands between two pages of a deletion."""
-    return 1000 * DELETED_KEYS[True] * SCANNED_BYTES / rate if rate else 0.0
 
 
 @dataclass(slots=True)
@@ -97,14 +74,14 @@ class Intake:
         self._shards = cluster_map.next_layout.shards_at(me)
         self.ranges: Ranges = without(cluster_map.next_layout.ranges_of(me), cluster_map.layout.ranges_of(me))
         self._store = host.datastore(NAME, self.ranges)
-        self._record = new_record(host)
+        self._leftovers: Leftovers | None = None  # until the record is read
         self._sources = self._find_sources(failures)
         self._has_begun = False
         self._obstacle = ""  # to the deletion of leftovers
-        self.has_last_copies = False
+        self._doubtful: Ranges | None = None  # see Leftovers
         self._jobs: set[Job[None]] = set()  # see Transfer.forget_links
         self._pause = 0  # the map's version in the stored first records
-        self._leftovers = 0  # the cursor of their deletion
+        self._has_withdrawn = False
         self._patience_ms = max(limits.timeout_ms, 4 * limits.silence_ms) * (1 + failures)  # DUMP may take long
         self.clock_ms = 0  # its highest reading
         self._scanning_ms = -math.inf  # when it last had pages to copy
@@ -182,14 +159,15 @@ class Intake:
 
     def note_reports(self, heard: Mapping[str, Report]) -> None:
         """Call this before `next_job`, with the reports of the nodes that can be heard."""
-        self._obstacle, self.has_last_copies = "", False
-        for source in () if self._has_begun else self._sources:
+        if self._has_begun or self._leftovers is None:
+            return
+        self._doubtful = self._leftovers.doubtful(heard)
+        self._obstacle = NO_LEADER if self._doubtful is None else ""
+        for source in self._sources:
             reports = [heard[node.id] for node in source.nodes if node.id in heard]
             if not any(report.is_serving for report in reports):
                 what = "cannot send keys: it is not in sync" if reports else "does not answer"
                 self._obstacle = f"its source {source.nodes[0].address} {what}"
-            elif any(report.has_started_empty for report in reports):
-                self._obstacle, self.has_last_copies = EMPTY_SOURCE % source.nodes[0].address, True
 
     def on_answer(self, answer: Pulled | Declined) -> None:
         for source in self._sources:
@@ -243,21 +221,30 @@ class Intake:
         """`version` is that of the present map."""
         if 0 < self._pause < version:
             return self._withdraw_positions()
+        if (leftovers := self._leftovers) is None:
+            return self._open()
         if not self._has_begun:
-            return self._begin(now_ms) if now_ms >= self._page_ms and not self._obstacle else None
+            is_due = now_ms >= leftovers.due_ms and not self._obstacle
+            return self._begin(leftovers, now_ms, self._doubtful) if is_due and self._doubtful is not None else None
         source = min((one for one in self._sources if one.pulled), key=lambda one: one.sent_ms, default=None)
-        return self._take(source, now_ms) if source is not None else None
+        return self._take(leftovers, source, now_ms) if source is not None else None
 
-    def _begin(self, now_ms: float) -> Job[None]:
-        """Delete one page of leftovers. Before the first page, it stores the records."""
-        if not self._leftovers:
+    def _open(self) -> Job[None]:
+        leftovers = Leftovers(self._host, self._map, self._store, (yield from self._store.open()))
+        leftovers.commits = {source.transfer.key: () for source in self._sources} | leftovers.commits
+        yield from self._store.save(leftovers.record)
+        self._leftovers = leftovers
+
+    def _begin(self, leftovers: Leftovers, now_ms: float, doubtful: Ranges) -> Job[None]:
+        """Delete one page of leftovers. Before the first page, it stores the records of the new logs."""
+        if not self._has_withdrawn:
             yield from self._withdraw_positions()
-            yield from self._store.save(self._record)
+            self._has_withdrawn = True
         if self.ranges:
-            self._leftovers = yield from delete_keys(self._store, self._record, self._leftovers, self._map.rate)
-        if self._leftovers:
-            self._page_ms = now_ms + deletion_ms(self._map.rate)
-        else:
+            yield from leftovers.delete_page(now_ms, doubtful)
+        if leftovers.is_done or not self.ranges:
+            leftovers.commits |= {source.transfer.key: () for source in self._sources}
+            yield from self._store.save(leftovers.record)
             self._has_begun = True
 
     def _withdraw_positions(self) -> Job[None]:
@@ -272,7 +259,7 @@ class Intake:
         if (yield from self._store_records(records)) is None and self._has_begun and not self._store.evicts:
             raise Interrupted("its datastore has been flushed")
 
-    def _take(self, source: Source, now_ms: float) -> Job[None]:
+    def _take(self, leftovers: Leftovers, source: Source, now_ms: float) -> Job[None]:
         self._forget_links()
         pull, pulled = source.pull, source.pulled
         assert pull is not None and pulled is not None
@@ -289,10 +276,12 @@ class Intake:
         may_go_on = now_ms >= self._page_ms and not self._is_full
         if may_go_on and (ahead := source.transfer.pull_after(pull, pulled, self._host.nonce())):
             self._pull(source, ahead)
-        yield from source.transfer.take(self._store, self._record, pull, pulled)
+        if pulled.commit and pulled.commit[SEQ] and not self._limits.is_cache:
+            leftovers.commits[source.transfer.key] = pulled.log_id, *pulled.commit
+        yield from source.transfer.take(self._store, leftovers.record, pull, pulled)
         is_last_page = pull.cursor is not None and not source.transfer.is_scanning
         if self._is_full or is_last_page:  # only the next write shows whether it is full now
-            yield from self._store.save(self._record)
+            yield from self._store.save(leftovers.record)
         taken_ms = self._host.monotonic_us() / 1000
         if pull.cursor is not None:
             self._scanning_ms = taken_ms

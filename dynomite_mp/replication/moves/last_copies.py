@@ -13,16 +13,13 @@ Invariants:
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from itertools import pairwise
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import AT_QUORUM, FIRST_SEQ, TERM
-from dynomite_mp.protocol.log.messages import Role, role_of
+from dynomite_mp.protocol.log.entries import AT_QUORUM
 from dynomite_mp.protocol.log.moves import Report, Unmerged, UnmergedEntry
-from dynomite_mp.replication.log.entry_log import TERMS_KEPT, UNLIMITED
-from dynomite_mp.replication.log.shards import Shard, datacenter_of
-from dynomite_mp.replication.moves.intake import NAME
+from dynomite_mp.replication.log.shards import Shard
+from dynomite_mp.replication.moves.leftovers import NAME, full_name, is_missing
 from dynomite_mp.replication.moves.merging import Sender, leaders_of, reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost, Returned, Stored
 from dynomite_mp.replication.moves.ranges import Ranges, common, union, without
@@ -32,10 +29,6 @@ log = logging.getLogger("dynomite_mp.io")
 
 PAGE_KEYS, PAGE_BYTES = 1000, 256 << 10
 EARLIEST_US: Final = 1
-
-
-def full_name(shard: Shard) -> str:
-    return f"{datacenter_of(shard.members[0])}/{shard.name}"
 
 
 def with_copies(before: Stored, after: Stored) -> Stored:
@@ -78,17 +71,7 @@ class Holders:
 
     def has_lost(self, shard: Shard, sent: Returned) -> bool:
         """Return whether the shard's latest leader is missing one of those entries."""
-        histories = (one.histories.get(shard.name) for one in self._of_leaders(shard))
-        log_id, terms = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, ()))
-        ends = {term: following for (term, _), (_, following) in pairwise([*terms, (0, UNLIMITED)])}
-        # A log that starts anew from a datastore keeps its terms, and adds one that no election has given.
-        anew = max((first for term, first in terms if role_of(term) is not Role.LEADER), default=0)
-
-        def is_held(own_id: int, term: int, seq: int) -> bool:
-            is_forgotten = len(terms) >= TERMS_KEPT and seq < terms[0][FIRST_SEQ]
-            return own_id == log_id and seq >= anew and (seq < ends.get(term, 0) or is_forgotten)
-
-        return bool(terms) and not all(is_held(*commit) for commit in sent.commits)
+        return is_missing(shard, self._of_leaders(shard), sent.commits)
 
     @property
     def are_only_copies(self) -> bool:
@@ -117,15 +100,16 @@ class Holders:
         running = (shard for shard in self._shards if any(one.is_serving for one in self._of_replicas(shard)))
         return not without(ranges, union(*(shard.ranges for shard in running)))
 
-    def unserved(self) -> Ranges:
-        """Return the tokens of the leftovers that no complete shard serves in any datacenter."""
+    def unserved(self, copied: Ranges) -> Ranges:
+        """Return the tokens of the leftovers that no complete shard serves in any datacenter. Those of a copy do not
+        count, because Leftovers compares them with their source."""
         found = []
         for shard in self._shards:
             own = [report for report in self._of_replicas(shard) if report.is_serving]
             if own and not any(shard.name in report.incomplete for report in own):
                 held = self._held(shard, self._of_leaders(shard) or own)
                 found.append(without(shard.ranges, without(self._given, held)))
-        return without(self._leftovers, union(*found))
+        return without(self._leftovers, union(without(copied, self._given), *found))
 
 
 class LastCopies:

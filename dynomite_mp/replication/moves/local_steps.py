@@ -32,8 +32,9 @@ from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.answers import is_exact
 from dynomite_mp.replication.moves.cleanup import Cleanup, former_shards
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.intake import NAME, Intake
+from dynomite_mp.replication.moves.intake import Intake
 from dynomite_mp.replication.moves.last_copies import Holders
+from dynomite_mp.replication.moves.leftovers import NAME
 from dynomite_mp.replication.moves.merging import Sender, serving_leader
 from dynomite_mp.replication.moves.missed_switch import OldWrites
 from dynomite_mp.replication.moves.pauses import agreed_positions, last_positions
@@ -45,9 +46,6 @@ from dynomite_mp.replication.moves.transfer import Interrupted
 log = logging.getLogger("dynomite_mp.io")
 
 NO_LEADER: Final = "shard %s has no elected leader; if most of its replicas are lost, run `dynomite-mp recover`"
-LAST_COPIES: Final = "it keeps moved keys that their shard has lost; run `dynomite-mp recover`"
-NO_HOLDER: Final = "it keeps other shards' keys until it hears a replica of them that is in sync"
-RETURNS_KEYS: Final = "it sends moved keys again, because their new shard has lost them"
 OLD_WRITES: Final = "it has writes from before it learned of the last switch; every other datacenter needs its leaders"
 
 
@@ -367,14 +365,17 @@ class LocalSteps:
         incomplete = [one.shard.name for one in replicas if next_logs.is_incomplete(one, in_change=self._takes_part)]
         report = partial(report, incomplete=incomplete)
         if stored.map is not None and (node := stored.map.layout.nodes.get(stored.id)):
-            leading = {one: role for one in replicas if (role := serving_leader(one))}
+            leading = list(filter(serving_leader, replicas))
             led = {one.shard.name: int(next_logs.holding_of(stored.map, node.dc, one)) for one in leading}
+            elected = ((one.copy, one.role) for one in replicas if one in leading or is_exact(one))
+            terms = ((copy, copy.log.last_terms(role.term)) for copy, role in elected if isinstance(role, Leader))
+            report = partial(report, histories={copy.name: (copy.ballot.log_id, own) for copy, own in terms})
             if stored.map.generation and not stored.map.target:
-                terms = ((one.copy, one.copy.log.last_terms(role.term)) for one, role in leading.items())
-                report = partial(report, histories={copy.name: (copy.ballot.log_id, own) for copy, own in terms})
                 held = ((one.shard, next_logs.switched_ranges(stored.map, one)) for one in replicas)
                 report = partial(report, switched={shard.name: own for shard, own in held if own is not None})
             report = partial(report, led=led)
+        elif stored.map is not None and not self._takes_part:
+            report = partial(report, has_set_aside=self._host.has_set_aside())
         if stored.old_writes:
             return report(is_cleaning=True, waits_for=self._store_trouble or OLD_WRITES, has_failed=True)
         if stored.map is not None and self.is_active and self._later.exceed(stored.map.version):
@@ -384,8 +385,7 @@ class LocalSteps:
         keys, size_bytes = intake.copied if intake is not None else (0, 0)
         report = partial(report, is_cleaning=False, copied_keys=keys, copied_bytes=size_bytes)
         if not stored.map.is_paused:
-            report = partial(report, has_last_copies=intake is not None and intake.has_last_copies)
-            return report(waits_for=self._waits_for(stored.map), has_started_empty=self.has_started_empty)
+            return report(waits_for=self._waits_for(stored.map))
         fields: dict[str, Any] = {"is_drained": self._is_drained, "has_failed": intake is None}
         others = (one for name, one in reports.items() if name != stored.id)
         if intake is not None and self._is_drained and all(one and one.is_drained for one in others):
@@ -399,14 +399,10 @@ class LocalSteps:
         return report(**fields)
 
     def _about_leftovers(self, reports: Mapping[str, Report | None]) -> dict[str, Any]:
-        if self._cleanup is not None and self._cleanup.returning is not None:
-            return {"waits_for": RETURNS_KEYS, "has_last_copies": True, "returns_keys": True}
-        holders, awaits_others = self._holders(reports), self._store.stored.awaits_others
-        fields, unserved = {"returns_keys": awaits_others and holders.are_only_copies}, holders.unserved()
-        if unserved and holders.are_in_sync and (awaits_others or holders.are_running(unserved)):
-            return fields | {"waits_for": LAST_COPIES, "has_last_copies": True}
-        reason = NO_HOLDER if unserved and not awaits_others else ""
-        return fields | {"waits_for": self._store_trouble or self._trouble or reason}
+        holders, trouble = self._holders(reports), self._store_trouble or self._trouble
+        own = {"returns_keys": self._store.stored.awaits_others and holders.are_only_copies}
+        fields: dict[str, Any] = self._cleanup.report(holders) if self._cleanup is not None else own
+        return fields | {"waits_for": trouble} if trouble and not fields.get("has_last_copies") else fields
 
     @property
     def _store_trouble(self) -> str:

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from dynomite_mp.protocol.log.moves import OMITS_DATACENTER, Report
+from dynomite_mp.protocol.log.moves import OMITS_DATACENTER, SET_ASIDE_OUTSIDE, Report
 from dynomite_mp.replication.log.shards import datacenter_of
 from dynomite_mp.replication.moves.mover import Mover
 from dynomite_mp.replication.moves.review import action_of
@@ -111,4 +111,6 @@ def alerts_of(mover: Mover) -> list[str]:
         return [f"the topology change waits for {', '.join(absent)}; see dynomite-mp recover"]
     if holders := _last_copies(mover):
         return [f"{', '.join(holders)} keeps moved keys that their shard has lost; see dynomite-mp recover"]
+    if saving := sorted(address for address, report in mover.outsiders.items() if report.has_set_aside):
+        return [f"{SET_ASIDE_OUTSIDE}, at {', '.join(saving)}; run dynomite-mp health there before you empty that disk"]
     return ["the topology is changing; see dynomite-mp topology status"] if mover.map.target else []

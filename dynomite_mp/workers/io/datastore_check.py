@@ -21,7 +21,7 @@ from dynomite_mp.datastore.question import DatastoreUnreachable, Refused, Reques
 from dynomite_mp.node.paths import log_directory
 from dynomite_mp.replication.log.later_logs import map_version_at
 from dynomite_mp.replication.log.stored_state import record_in
-from dynomite_mp.replication.moves.intake import NAME
+from dynomite_mp.replication.moves.leftovers import NAME
 from dynomite_mp.workers.base import DatastoreAddress, WorkerContext
 from dynomite_mp.workers.io.log.files import log_ids_in
 from dynomite_mp.workers.io.peers.placement import PlacementWatch

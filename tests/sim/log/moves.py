@@ -93,6 +93,9 @@ class MoveHost:
     def set_aside(self, writes, are_conflicts):
         self._machine.set_aside(writes, are_conflicts)
 
+    def has_set_aside(self):
+        return self._machine.has_set_aside
+
     def remove_files(self, shards):
         for name in shards:
             del self._machine.disks[name]
@@ -106,7 +109,7 @@ class MovingMachine(Machine):
         super().__init__(world, f"{local.rack}/{local.host}/0@{local.dc}")
         self.name, self.address = self.member, local.address
         self._configured, self._contacts = configured, contacts
-        self.stored = Stored()
+        self.stored, self.has_set_aside = Stored(), False
         self.mover = self.host = self._shards = None
         self._held = None
 
@@ -249,6 +252,7 @@ class MovingMachine(Machine):
 
     def set_aside(self, writes, are_conflicts=False):
         super().set_aside(writes, are_conflicts)
+        self.has_set_aside = True
         self.world.saved.update(key for write in writes for key in write[KEYS])
 
     # ---- clients

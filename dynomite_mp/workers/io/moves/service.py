@@ -29,7 +29,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
 from dynomite_mp.workers.io.log.files import ShardFiles, claim_folder, drop_claim, shards_in
 from dynomite_mp.workers.io.log.service import keys_in, limits_of
-from dynomite_mp.workers.io.log.set_aside import append_writes
+from dynomite_mp.workers.io.log.set_aside import append_writes, set_aside_rows
 from dynomite_mp.workers.io.log.store_link import StoreLink
 from dynomite_mp.workers.io.moves.links import MoveLinks
 from dynomite_mp.workers.io.path.request_path import RequestPath
@@ -267,6 +267,9 @@ class MoveService:
 
     def set_aside(self, writes: Sequence[Write], are_conflicts: bool) -> None:
         append_writes(self._context.data_dir, map(self._kind.commands.for_client, writes), are_conflicts)
+
+    def has_set_aside(self) -> bool:
+        return bool(set_aside_rows(self._context.data_dir))
 
     def remove_files(self, shards: Sequence[str]) -> None:
         for name in shards:

@@ -112,7 +112,6 @@ def test_a_removed_node_that_misses_the_next_change_keeps_its_copies():
     start()
     restart_with_map(new)
     assert world.run(10, world.is_settled) and new.mover.steps.has_started_empty
-    accept_loss(world)  # `topology apply` demands that
     world.change(add=[("dc1", "r0")])
     assert world.run(30, world.is_settled), described(world)
     returns()

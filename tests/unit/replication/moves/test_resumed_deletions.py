@@ -4,13 +4,13 @@ import pytest
 
 from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.replication.log.later_logs import PROBLEM
-from dynomite_mp.replication.moves import intake
-from dynomite_mp.replication.moves.status import status_of
+from dynomite_mp.replication.moves import leftovers
+from dynomite_mp.replication.moves.ports import Stored
+from dynomite_mp.replication.moves.status import alerts_of, status_of
 from tests.sim.log import runs
 from tests.sim.log.move_runs import FAULTS
-from tests.sim.log.moves import described
+from tests.sim.log.moves import MovingWorld, described
 from tests.unit.replication.moves.test_last_copies import KEYS, accept_loss, keys_at, switching
-from tests.unit.replication.moves.test_only_copies import restart_with_map
 
 
 def copy_of(machine):
@@ -46,7 +46,7 @@ def copied():
 
 def deleting(monkeypatch):
     """Return a cluster, its first node, which has begun to delete the keys that it has given away, and their owner."""
-    monkeypatch.setitem(intake.DELETED_KEYS, True, 4)
+    monkeypatch.setitem(leftovers.DELETED_KEYS, True, 4)
     world, old, new = switching()
     assert world.run(10, lambda: keys_at(old) != KEYS, every_us=0) and keys_at(old) & keys_at(new)
     return world, old, new
@@ -65,16 +65,60 @@ def test_a_new_owner_that_restarts_keeps_its_copy_while_its_source_is_down(fault
     assert (keys_at(new), world.misplaced()) == (KEYS, [])
 
 
-def test_a_new_owner_keeps_its_copy_if_its_source_returns_empty():
-    world, old, new = copied()
-    start = FAULTS["new_machine"](world, old)
+def copying(racks, remote, added):
+    """Return a cluster whose first change has copied all keys to a new node, that node, and the others' old disks."""
+    world = MovingWorld(1, racks, remote=remote, delay_ms=10)
+    world.start()
+    settle(world)
+    copies = {machine: copy_of(machine) for machine in world.members}
+    for key in sorted(KEYS):
+        assert runs.ask(world.members[0], "SET", key.decode(), "7", level="DC_QUORUM") == b"OK"
     world.run(1)
-    start()
-    restart_with_map(old)
-    world.run(30)
-    assert keys_at(new) == KEYS and status_of(old.mover)["last_copies"] == [new.address]
-    accept_loss(world)
-    assert not keys_at(new)
+    world.change(add=[added])
+    new = list(world.machines.values())[-1]
+    assert world.run(10, lambda: keys_at(new) == KEYS, every_us=0) and not world.map.is_paused
+    return world, new, copies
+
+
+SHAPES = {"a rack": (2, (), ("dc1", "r2")), "a datacenter": (1, [(1, 1)], ("dc3", "r0"))}
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("fault", ["new disks", "older disks"])
+@pytest.mark.parametrize("aborts", [False, True])
+def test_a_new_owner_sets_its_copy_aside_if_its_source_has_lost_the_keys(shape, fault, aborts):
+    world, new, copies = copying(*SHAPES[shape])
+    current = world.map.aborted() if aborts else world.map
+    starts = [FAULTS["new_machine"](world, one) for one in copies]
+    world.run(1)
+    for (machine, copy), start in zip(copies.items(), starts, strict=True):
+        start()
+        machine.kill()
+        if fault == "older disks":
+            restore(machine, copy, with_datastore=True)
+            machine.kill()
+        machine.stored = Stored(current, current.ids[machine.address])
+    for machine in copies:
+        machine.start()
+    settle(world)
+    assert world.saved == KEYS and not keys_at(new)
+    world.run(2)
+    assert any(new.address in alert for alert in alerts_of(world.members[0].mover)) == aborts
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("fault", ["restart", "abort", "failover"])
+def test_a_new_owner_sets_nothing_aside_if_its_source_has_the_keys(shape, fault):
+    world, new, _ = copying(*SHAPES[shape])
+    returns = [FAULTS["kill"](world, one) for one in (new, *world.members[: fault == "failover"])]
+    world.run(3)
+    if fault == "abort":
+        world.order(world.map.aborted(), world.members[0])
+    for start in returns:
+        start()
+    world.run(3)
+    settle(world)
+    assert (world.saved, world.misplaced(), keys_at(new)) == (set(), [], set() if fault == "abort" else KEYS)
 
 
 @pytest.mark.parametrize("with_datastore", [False, True])
@@ -131,20 +175,15 @@ def test_a_former_owner_stops_deleting_when_the_new_owner_loses_its_keys(monkeyp
     assert not world.misplaced()
 
 
-def test_an_abort_deletes_no_copy_whose_source_is_lost():
+def test_an_abort_sets_aside_the_copy_of_a_source_that_is_declared_lost():
     world, first, source = switching()
     settle(world)
     keys = keys_at(source)
     world.change(add=[("dc1", "r0")], remove=[source.address])
     new = list(world.machines.values())[-1]
     assert world.run(10, lambda: keys_at(new) | keys_at(first) == KEYS, every_us=0) and not world.map.is_paused
-    start = FAULTS["new_machine"](world, source)
+    FAULTS["new_machine"](world, source)
     world.run(3)
     first.happen(first.life, first.mover.declare_lost, [world.map.ids[source.address]])
-    world.run(10)
-    assert not world.map.target and not status_of(first.mover)["last_copies"]
-    start()
-    world.run(10)
-    assert keys <= keys_at(new) | keys_at(first) and status_of(first.mover)["last_copies"]
-    accept_loss(world)
-    assert not world.misplaced()
+    assert world.run(10, lambda: not (world.map.target or new.stored.has_leftovers)), described(world)
+    assert keys <= world.saved | keys_at(first) and not keys_at(new)
