@@ -75,6 +75,25 @@ def test_a_replaced_first_node_whose_file_names_no_peer_never_serves_alone(nodes
 
 
 @pytest.mark.slow
+def test_an_added_node_sets_its_copy_aside_if_its_source_is_declared_lost(nodes):
+    first, source = started(nodes, {"dc1": {"r1": 2}}, **QUICK, datastore_persistence="aof_everysec")
+    fill(first, 600)
+    (new,) = start_waiting(nodes, first, [("dc1", "r1")])
+    begin(first, add=[new], remove=[source], rate=20_000)
+    with source.store() as theirs, new.store() as own:
+        lost = set(theirs.call("keys", "filler:*"))
+        copied = wait_for(lambda: lost.intersection(own.call("keys", "filler:*")), 30)
+    crash(source)
+    wait_for(lambda: order(first)["unreachable"], 30)
+    done = first.command("recover", "--lost", source.host, "--yes", "--conf", str(first.conf_path), timeout_s=90)
+    assert done.returncode == 0, done.stderr
+    wait_stable(first, 60)
+    saved = (damage.data_dir(new) / "set-aside-conflicts").read_bytes()
+    assert all(key + b"\r\n" in saved for key in copied)
+    wait_for(lambda: f"at {address(new)}" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+
+
+@pytest.mark.slow
 def test_the_replacement_of_the_only_new_owner_gets_the_moved_keys(nodes):
     first, second = started(nodes, {"dc1": {"r1": 1, "r2": 1}}, **QUICK, datastore_persistence="aof_everysec")
     change(first, remove=[second])

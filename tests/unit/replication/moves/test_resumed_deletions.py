@@ -107,6 +107,16 @@ def test_a_new_owner_sets_its_copy_aside_if_its_source_has_lost_the_keys(shape, 
 
 
 @pytest.mark.parametrize("shape", SHAPES)
+def test_a_new_owner_sets_its_copy_aside_if_its_source_has_lost_only_its_datastores(shape):
+    world, new, sources = copying(*SHAPES[shape])
+    for start in [FAULTS["store_empty"](world, one) for one in sources]:
+        start()
+    world.run(20)
+    settle(world)
+    assert world.saved | keys_at(new) == KEYS
+
+
+@pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("fault", ["restart", "abort", "failover"])
 def test_a_new_owner_sets_nothing_aside_if_its_source_has_the_keys(shape, fault):
     world, new, _ = copying(*SHAPES[shape])
