@@ -201,7 +201,10 @@ def status_text(document: dict[str, Any]) -> str:
         copied = f"{row['copied_keys']} keys, {row['copied_bytes'] / MB:.1f} MiB" if row["copied_keys"] else "-"
         rack = f"{row['datacenter']}/{row['rack']}"
         rows.append((row["address"], rack, row["action"], copied, row["waits_for"] or "-"))
-    others = [f"{row['address']} is no member: {row['state']}" for row in document["others"]]
+    others = [
+        f"{row['address']} is no member: {row['state']}" + (f"; {row['waits_for']}" if "waits_for" in row else "")
+        for row in document["others"]
+    ]
     return "\n".join([head, *table(rows), *others, *(f"! {text}" for text in document["alerts"])])
 
 

@@ -114,7 +114,7 @@ class Cleanup:
         if record is not None and node is not None and node.replicas and self._has_new_data_dir():
             next(iter(node.replicas.values())).copy.promise(may_be_outdated=True)
             return
-        leftovers = Leftovers(self._host, self._map, self._datastore, record)
+        leftovers = Leftovers(self._host, self._map, self._store.stored.id, self._datastore, record)
         if self._ranges or self._store.stored.awaits_others:  # so that a snapshot from a wait shows its leftovers too
             yield from self._datastore.save(leftovers.record)
         self._leftovers = leftovers

@@ -18,7 +18,7 @@ from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.leftovers import NAME, Leftovers
+from dynomite_mp.replication.moves.leftovers import NAME, Copy, Leftovers
 from dynomite_mp.replication.moves.ports import MoveHost
 from dynomite_mp.replication.moves.ranges import Ranges, common, without
 from dynomite_mp.replication.moves.transfer import Interrupted, Transfer
@@ -47,6 +47,10 @@ class Source:
     """Parts of the answer have arrived."""
     objection: str = ""
     """Why the replica has declined `pull`."""
+
+    @property
+    def copy(self) -> Copy:
+        return self.transfer.key, self.transfer.ranges
 
     @property
     def complaint(self) -> str:
@@ -230,8 +234,8 @@ class Intake:
         return self._take(leftovers, source, now_ms) if source is not None else None
 
     def _open(self) -> Job[None]:
-        leftovers = Leftovers(self._host, self._map, self._store, (yield from self._store.open()))
-        leftovers.commits = {source.transfer.key: () for source in self._sources} | leftovers.commits
+        leftovers = Leftovers(self._host, self._map, self._node.id, self._store, (yield from self._store.open()))
+        leftovers.commits = {source.copy: () for source in self._sources} | leftovers.commits
         yield from self._store.save(leftovers.record)
         self._leftovers = leftovers
 
@@ -243,7 +247,8 @@ class Intake:
         if self.ranges:
             yield from leftovers.delete_page(now_ms, doubtful)
         if leftovers.is_done or not self.ranges:
-            leftovers.commits |= {source.transfer.key: () for source in self._sources}
+            leftovers.forget(self.ranges)
+            leftovers.commits |= {source.copy: () for source in self._sources}
             yield from self._store.save(leftovers.record)
             self._has_begun = True
 
@@ -277,7 +282,7 @@ class Intake:
         if may_go_on and (ahead := source.transfer.pull_after(pull, pulled, self._host.nonce())):
             self._pull(source, ahead)
         if pulled.commit and pulled.commit[SEQ] and not self._limits.is_cache:
-            leftovers.commits[source.transfer.key] = pulled.log_id, *pulled.commit
+            leftovers.commits[source.copy] = pulled.log_id, *pulled.commit
         yield from source.transfer.take(self._store, leftovers.record, pull, pulled)
         is_last_page = pull.cursor is not None and not source.transfer.is_scanning
         if self._is_full or is_last_page:  # only the next write shows whether it is full now

@@ -4,6 +4,7 @@ The move's record names the committed position that the copy of each shard has r
 transactions that store the keys, so it outlives a restart, an abort and the loss of `data_dir`.
 
 Invariant: a copied key is deleted only if its shard's leader has that position, or after its value is set aside.
+The log of an earlier generation has no leader.
 """
 
 import json
@@ -22,7 +23,7 @@ from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.merging import reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
-from dynomite_mp.replication.moves.ranges import Ranges, union
+from dynomite_mp.replication.moves.ranges import Ranges, union, without
 from dynomite_mp.replication.pager import fitting
 
 log = logging.getLogger("dynomite_mp.io")
@@ -34,6 +35,8 @@ SCANNED_BYTES: Final = 64  # so much counts each key that a deletion scans
 
 Commit = Sequence[int]
 """The id of a log, a term and a sequence number."""
+Copy = tuple[str, Ranges]
+"""The full name of its source, and its tokens."""
 
 
 def full_name(shard: Shard) -> str:
@@ -55,11 +58,12 @@ def is_missing(shard: Shard, leaders: Iterable[Report], commits: Iterable[Commit
     return bool(terms) and not all(is_held(*commit) for commit in commits)
 
 
-def _commits_in(record: bytes | None) -> dict[str, Commit]:
+def _commits_in(record: bytes | None) -> dict[Copy, Commit]:
     """Release 0.3.0 has stored none."""
-    _, brace, rest = (record or b"").partition(b"{")
+    _, bracket, rest = (record or b"").partition(b"[")
     try:
-        return {name: tuple(one) for name, one in json.loads(brace + rest).items()} if brace else {}
+        rows = json.loads(bracket + rest) if bracket else ()
+        return {(name, union((first, last) for first, last in ranges)): tuple(commit) for name, ranges, commit in rows}
     except (ValueError, TypeError):
         log.error("the record of the topology change is damaged, so its copied keys are deleted unchecked")
         return {}
@@ -68,14 +72,17 @@ def _commits_in(record: bytes | None) -> dict[str, Commit]:
 class Leftovers:
     """One scan of `store`, which has the ranges to delete. `record` is what `store.open` has returned."""
 
-    def __init__(self, host: MoveHost, cluster_map: ClusterMap, store: Datastore, record: bytes | None) -> None:
+    def __init__(
+        self, host: MoveHost, cluster_map: ClusterMap, me: str, store: Datastore, record: bytes | None
+    ) -> None:
         self._host = host
         self._map = cluster_map
         self._store = store
         self._began_us = host.wall_us()
         self._shards = {full_name(one): one for own in cluster_map.layout.shards.values() for one in own}
-        self.commits = {name: one for name, one in _commits_in(record).items() if name in self._shards}
-        """By the full name of each source. Empty for one that has sent nothing, and for a cache."""
+        self.commits = _commits_in(record)
+        """A commit is empty if its source has sent nothing, and in a cache."""
+        self.forget(cluster_map.layout.ranges_of(me))  # a switch has made those keys its own
         self._cursor = self._saved = 0
         self.is_done = False
         self.due_ms = 0.0
@@ -85,23 +92,31 @@ class Leftovers:
     def record(self) -> bytes:
         """Each connection stores another record, so that a full datastore refuses the delayed writes of an earlier
         one."""
-        return b"move %d %b" % (self._began_us, json.dumps(self.commits).encode())
+        rows = [(*copy, commit) for copy, commit in self.commits.items()]
+        return b"move %d %b" % (self._began_us, json.dumps(rows).encode())
 
     @property
     def copied(self) -> Ranges:
-        return union(*(self._shards[name].ranges for name in self.commits))
+        return union(*(ranges for _, ranges in self.commits))
+
+    def forget(self, ranges: Ranges) -> None:
+        rest = (((name, without(own, ranges)), commit) for (name, own), commit in self.commits.items())
+        self.commits = {(name, own): commit for (name, own), commit in rest if own}
 
     def doubtful(self, heard: Mapping[str, Report | None]) -> Ranges | None:
         """Return the tokens whose copy may have writes that their shard has lost. None: a report is still missing."""
         layout, found = self._map.layout, []
-        for shard, commit in ((self._shards[name], one) for name, one in self.commits.items() if one):
+        for (name, ranges), commit in (item for item in self.commits.items() if item[1]):
+            if (shard := self._shards.get(name)) is None:
+                found.append(ranges)
+                continue
             members = [layout.ids[one] for one in shard.members]
             leaders = [report for one in members if (report := heard.get(one)) and shard.name in report.histories]
             living = set(members).difference(self._map.dead, self._map.lost)
             if not (leaders or all((report := heard.get(one)) and report.is_serving for one in living)):
                 return None
             if not leaders or is_missing(shard, leaders, [commit]):  # a leader of 0.3.0 does not report its log
-                found.append(shard.ranges)
+                found.append(ranges)
         return union(*found)
 
     def delete_page(self, now_ms: float, doubtful: Ranges) -> Job[None]:

@@ -30,6 +30,7 @@ def status_of(mover: Mover) -> dict[str, Any]:
         })  # fmt: skip
     outsiders = [
         {"address": address, "state": "cleaning" if one.is_cleaning else "removed" if one.was_removed else "waiting"}
+        | ({"waits_for": one.waits_for} if one.waits_for else {})
         for address, one in sorted(mover.outsiders.items())
     ]
     return {

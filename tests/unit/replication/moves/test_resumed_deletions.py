@@ -185,6 +185,27 @@ def test_a_former_owner_stops_deleting_when_the_new_owner_loses_its_keys(monkeyp
     assert not world.misplaced()
 
 
+def test_a_new_owner_sets_its_copy_aside_if_it_has_missed_a_later_change():
+    world, new, _ = copying(*SHAPES["a rack"])
+    returns = FAULTS["kill"](world, new)
+    world.order(world.map.aborted(), world.members[0])
+    settle(world)
+    world.change(add=[("dc1", "r0")])
+    settle(world)
+    returns()
+    settle(world)
+    assert (world.saved, keys_at(new)) == (KEYS, set())
+
+
+def test_the_status_says_why_a_node_that_is_no_member_cannot_clean_up():
+    world, new, _ = copying(*SHAPES["a rack"])
+    new.stop_store()
+    world.order(world.map.aborted(), world.members[0])
+    world.run(5)
+    (row,) = status_of(world.members[0].mover)["others"]
+    assert row == {"address": new.address, "state": "cleaning", "waits_for": "its datastore is not connected"}
+
+
 def test_an_abort_sets_aside_the_copy_of_a_source_that_is_declared_lost():
     world, first, source = switching()
     settle(world)
