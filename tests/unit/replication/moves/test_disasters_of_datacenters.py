@@ -33,6 +33,7 @@ SEEDS = {
     "a restored replica has the prepared id of a log that has begun under another": 4686,
     "a shard loses its position during its fill, and all other machines are lost": 3679,
     "a node is restored to the moment after it has found its datastore outdated": 4521,
+    "a leader with unmerged writes loses its log, and starts it anew before its origin has begun": 530,
 }
 
 
