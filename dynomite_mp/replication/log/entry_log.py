@@ -21,6 +21,7 @@ from dynomite_mp.protocol.log.entries import (
     FIRST_SEQ,
     KEYS,
     OVERWRITE,
+    SEQ,
     SEQ_BITS,
     START,
     TERM,
@@ -278,17 +279,23 @@ class EntryLog:
         if self.detached is not None:
             self.terms, self.last, self.detached = self.detached.terms, self.detached.last, None
 
-    def rebase(self, term: int, *, keeps_table: bool, has_remote: bool, least: int = 0) -> None:
+    def rebase(
+        self, term: int, *, keeps_table: bool, has_remote: bool, reached: Position = START, least: int = 0
+    ) -> None:
         """Drop all entries, and skip one of that term, which stands for unknown writes of any key. Those writes were
-        never acknowledged, so they get no timestamp, and no late write loses to them. That entry's number is at
-        least `least`."""
-        seq, flush = max(self.last + 1, least), self.changes.get([ALL_KEYS]).get(ALL_KEYS)
+        never acknowledged, so they get no timestamp, and no late write loses to them.
+
+        That entry follows `reached`, if the log has lost its end up to there. Its number is at least `least`."""
+        terms, last = self.terms, max(self.last, reached[SEQ])
+        if last > self.last and reached[TERM] != self.term:  # behind a gap, the earlier terms have no known end
+            terms = [*(terms if last == self.last + 1 else ()), reached]
+        seq, flush = max(last + 1, least), self.changes.get([ALL_KEYS]).get(ALL_KEYS)
         if keeps_table and self.changes.span.through == self.last:
             rows = {ALL_KEYS: Change(seq, flush.timestamp if flush else 0)}
             self.changes.add(seq, rows | ({REBASE_KEY: Change(seq, 0)} if has_remote else {}))
         else:
             self.changes.reset(0)
-        self._drop_entries([*self.terms, (term, self.last + 1)], seq)
+        self._drop_entries([*terms, (term, last + 1)], seq)
 
     def _drop_entries(self, terms: Sequence[tuple[int, int]], last: int) -> None:
         self._cut(self._records.reset, 0)

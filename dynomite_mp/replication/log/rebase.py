@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import RESET, SEQ, SEQ_BITS, entry_of
+from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, START, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains, Role, isolated_term, role_of
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
@@ -111,12 +111,16 @@ def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
     if not copy.has_position:  # so the other datacenters send all their keys
         copy.origins = {one: last for one, last in copy.origins.items() if one < RESET}
         copy.origins |= {RESET: env.host.nonce()} if env.remote else {}
-    # The origins name entries by number, also those that a damaged log has lost. No new entry may count as one of them.
-    least = max(copy.ahead[SEQ], copy.origins.get(slot(Slot.START), 0) + 1) if keeps_table and env.remote else 0
+    # Other datacenters know entries that a damaged log has lost. The shard's vector must still claim those that the
+    # datastore has, or their writes would be repeated. No new entry may take a number of a former origin.
+    is_known = keeps_table and bool(env.remote)
+    reached = copy.ahead if is_known and copy.contents is Contents.AHEAD else START
+    least = copy.origins.get(slot(Slot.START), 0) + 1 if is_known else 0
     source.end_scans()
     copy.mark_lost(Remains.KEYS, max(copy.contents, Contents.LOST))
     yield from copy.save()
-    copy.log.rebase(isolated_term(env.host.nonce()), keeps_table=keeps_table, has_remote=bool(env.remote), least=least)
+    term = isolated_term(env.host.nonce())
+    copy.log.rebase(term, keeps_table=keeps_table, has_remote=bool(env.remote), reached=reached, least=least)
     copy.contents = Contents.EXACT
     yield from copy.save()
     return True

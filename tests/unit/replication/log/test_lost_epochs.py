@@ -45,3 +45,28 @@ def test_the_survivor_of_a_partition_sends_the_writes_that_only_it_has(datacente
     settle(world)
     assert values(world, "uncommitted") == values(world, "majority") == values(world, "retried") == {b"1"}
     assert (values(world, "alone"), values(world, "both")) == (({b"1"}, {b"3"}) if writes_alone else ({None}, {b"2"}))
+
+
+@pytest.mark.parametrize("datacenters", [2, 3])
+@pytest.mark.parametrize("rounds", [1, 2])
+def test_a_leader_that_has_lost_its_log_repeats_no_delivered_write_and_sends_its_new_ones(datacenters, rounds):
+    world, survivor = started(2, datacenters)
+    other = next(one for one in world.machines.values() if one.datacenter == "dc1" and one is not survivor)
+    for count in range(1, rounds + 1):
+        assert ask(survivor, "INCR", "delivered", **QUORUM) == count
+        settle(world)
+        other.kill()
+        world.run(3)
+        assert ask(survivor, "INCR", f"alone:{count}", level="DC_ONE") == 1
+        survivor.kill()
+        survivor.disks = {}
+        other.start()
+        replace_disk(other)
+        for machine in survivor, other:
+            machine.start()
+        world.run(5)
+        assert ask(survivor, "INCR", "later", **QUORUM) == count
+        world.run(5)
+        settle(world)
+        assert values(world, "delivered") == values(world, "later") == {b"%d" % count}
+        assert values(world, f"alone:{count}") == {b"1"}
