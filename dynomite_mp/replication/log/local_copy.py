@@ -22,7 +22,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, Datastore, DatastoreTrouble, InterruptedRecord, Job
-from dynomite_mp.protocol.log.entries import KEYS, RESERVED, RESET, START, Entry, Position, Write, entry_of
+from dynomite_mp.protocol.log.entries import KEYS, RESERVED, RESET, START, TERM, Entry, Position, Write, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Decision, Remains, Role, role_of
 from dynomite_mp.protocol.log.packing import with_checksum
 from dynomite_mp.protocol.log.slices import Strings
@@ -311,7 +311,8 @@ class LocalCopy:
             if record.base and not (self.ballot.base or self.ballot.merged_through):  # the ballot may be lost
                 self.promise(base=max(record.base, 0), has_prior_keys=self.ballot.has_prior_keys or record.base < 0)
             self.promise(may_have_evicted=self.ballot.may_have_evicted or record.may_have_evicted)
-            self.promise(log_id=record.log_id or self.ballot.log_id, epoch=max(record.term, self.ballot.epoch))
+            epoch = max(record.term, record.ahead[TERM], self.ballot.epoch)  # an isolated leader's term is no epoch
+            self.promise(log_id=record.log_id or self.ballot.log_id, epoch=epoch)
             jump_ms = 0 if record.jump_ms == self.ballot.clock_ms else self.ballot.clock_ms
             if max(record.clock_ms, jump_ms) > latest_ms:  # it may have run on for long
                 self.note_early_expiry(UNLIMITED)

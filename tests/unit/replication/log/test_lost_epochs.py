@@ -48,7 +48,7 @@ def test_the_survivor_of_a_partition_sends_the_writes_that_only_it_has(datacente
 
 
 @pytest.mark.parametrize("datacenters", [2, 3])
-@pytest.mark.parametrize("rounds", [1, 2])
+@pytest.mark.parametrize("rounds", [1, 4])
 def test_a_leader_that_has_lost_its_log_repeats_no_delivered_write_and_sends_its_new_ones(datacenters, rounds):
     world, survivor = started(2, datacenters)
     other = next(one for one in world.machines.values() if one.datacenter == "dc1" and one is not survivor)
