@@ -61,6 +61,9 @@ class LaterPositions:
     def allow(self, version: int) -> bool:
         return self._versions is not None and not self.exceed(version)
 
+    def note_none(self) -> None:
+        self._versions = {}
+
     def read(self, datastore: Datastore, version: int) -> Job[None]:
         yield from datastore.open()
         if self._versions is None or (yield from datastore.missing(self.exceed(version))):

@@ -248,6 +248,9 @@ class LocalSteps:
         return self._is_connected and self._job is None and self._now_ms >= self._next_ms
 
     def _read_positions(self, version: int) -> Job[None]:
+        if self._host.has_checked_positions():
+            self._later.note_none()
+            return
         yield from self._later.read(self._host.datastore(NAME, ()), version)
         if self._later.exceed(version):
             self._next_ms = self._now_ms + self._limits.silence_ms

@@ -168,6 +168,9 @@ class MoveHost(Protocol):
     def unlogged_keys(self) -> UnloggedKeys:
         """Return whether the node may have stored keys without a log."""
 
+    def has_checked_positions(self) -> bool:
+        """Return whether the node serves without a log, and knows that its datastore has no later position."""
+
     def keys_in(self, ranges: Ranges) -> Callable[[bytes], bool]: ...
 
     def datastore(self, name: str, ranges: Ranges) -> Datastore:

@@ -53,6 +53,9 @@ class MoveHost:
     def unlogged_keys(self):
         return UnloggedKeys.NONE if self._machine.stored.map is None else UnloggedKeys.OWN
 
+    def has_checked_positions(self):
+        return False
+
     def keys_in(self, ranges):
         return self._machine.keys_in(Shard("", (), ranges))
 

@@ -81,6 +81,7 @@ class MoveService:
         self.refuses = False
         """Something outside the Mover forbids this node to serve keys. It then moves and deletes none either."""
         self.unlogged_keys: Callable[[], UnloggedKeys] = lambda: UnloggedKeys.NONE
+        self.has_checked_positions: Callable[[], bool] = lambda: False
         self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
         self._written_map = stored.map

@@ -82,7 +82,7 @@ class WorkerMoves:
         self._awaits_map = False
         self._is_unclaimed = bool(obstacle and self._writes_without_log and context.datastore)
         self._is_unclaimed &= claim_folder(context).is_dir()  # otherwise the datastore keeps no files
-        self._first_map = stored.map
+        self._began_without_log, self._first_map = self._is_unclaimed, stored.map
         if self._keeper is not None and stored.map is not None and stored.map.layout.has_log:
             try:  # an operator may have put that map beside a claim
                 drop_claim(claim_folder(context))
@@ -97,6 +97,7 @@ class WorkerMoves:
         self._wrote_before_log: bool | None = None  # None until the node has replicas
         if self._keeper is not None:
             self._keeper.service.unlogged_keys = self._unlogged_keys
+            self._keeper.service.has_checked_positions = lambda: self._is_checked
             self._keeper.service.awaits_check = lambda: self.suspension == IS_UNCHECKED and self._may_have_written
 
     @property
@@ -131,6 +132,11 @@ class WorkerMoves:
         if self._check.reads_positions and self._writes_without_log:
             return IS_UNCHECKED
         return later_logs.PROBLEM if self._has_lost_map else ""
+
+    @property
+    def _is_checked(self) -> bool:
+        """Only a node that has started without a log has looked for positions."""
+        return self._began_without_log and self._writes_without_log and not self.suspension
 
     def _unlogged_keys(self) -> UnloggedKeys:
         """See MoveHost. All keys are the cluster's if the datastore began empty, or was this node's under a map."""
