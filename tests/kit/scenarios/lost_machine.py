@@ -7,6 +7,7 @@ import shutil
 import signal
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 from tests.kit.faults import signal_all
@@ -73,6 +74,7 @@ class LostMachine:
         (self._new,) = moves.start_waiting(nodes, first, [("dc1", "r1")])
         self._nodes = [first, second, self._new]
         self.victim = self._nodes[VICTIMS.index(victim)]
+        self._loses_only_source = self.victim is first and len(layout) > 1
         self.survivor = second if self.victim is first else first
 
     def lose(self, state: str) -> None:
@@ -143,9 +145,17 @@ class LostMachine:
         replace_machine(self.victim)
         addresses = {row["address"] for row in moves.wait_stable(self.survivor, 60)["nodes"]}
         members = [node for node in self._nodes if moves.address(node) in addresses]
+        if self._new not in members and self._loses_only_source:
+            self._discard_saved_copy()
         wait_healthy(self.survivor)
         moves.wait_equal_racks(members)
         assert all(map(self._reads_all, members))
+
+    def _discard_saved_copy(self) -> None:
+        """The copy may have writes that no other datacenter has, so `health` must name it until it is deleted."""
+        conf, warning = str(self.survivor.conf_path), f"at {moves.address(self._new)}"
+        wait_for(lambda: warning in self.survivor.command("health", "--conf", conf).stdout, 60)
+        (Path(self._new.conf["data_dir"]) / "set-aside-conflicts").unlink()
 
     def _reads_all(self, node: Node) -> bool:
         with node.connect(30) as client:
