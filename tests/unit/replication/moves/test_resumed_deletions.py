@@ -107,7 +107,7 @@ def test_a_new_owner_sets_its_copy_aside_if_its_source_has_lost_the_keys(shape, 
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_new_owner_sets_its_copy_aside_if_its_source_has_lost_only_its_datastores(shape):
+def test_no_copied_key_is_lost_if_the_source_has_lost_only_its_datastores(shape):
     world, new, sources = copying(*SHAPES[shape])
     for start in [FAULTS["store_empty"](world, one) for one in sources]:
         start()
