@@ -187,7 +187,7 @@ class MoveHost(Protocol):
         """Return the requests that delete the records of these shards."""
 
     def set_aside(self, writes: Sequence[Write], are_conflicts: bool) -> None:
-        """Like the log's Host.set_aside, for a node that runs no log."""
+        """Like the log's Host.set_aside, but it needs no log. It syncs the file, because the keys are deleted next."""
 
     def has_set_aside(self) -> bool: ...
     def remove_files(self, shards: Sequence[str]) -> None: ...

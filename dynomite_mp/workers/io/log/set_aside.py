@@ -21,9 +21,11 @@ DAMAGED_OUTBOX: Final = "set-aside-damaged"
 LOST: Final = "lost-writes"
 
 
-def append_writes(data_dir: Path, commands: Iterable[bytes], are_conflicts: bool = False) -> None:
+def append_writes(
+    data_dir: Path, commands: Iterable[bytes], are_conflicts: bool = False, *, is_synced: bool = False
+) -> None:
     """Raises OSError, so that the outbox keeps writes for which the disk has no room."""
-    _append(data_dir / (CONFLICTS if are_conflicts else NAME), commands)
+    _append(data_dir / (CONFLICTS if are_conflicts else NAME), commands, is_synced=is_synced)
 
 
 def keep_damaged_outbox(data_dir: Path, segments: Iterable[bytes]) -> None:
@@ -45,6 +47,8 @@ def _append(path: Path, commands: Iterable[bytes], *, is_synced: bool = False) -
             if is_synced:
                 file.flush()
                 sync_file(file.fileno())
+        if is_synced and not size_bytes:
+            sync_directory(path.parent)
     except OSError:
         os.truncate(path, size_bytes)
         raise

@@ -267,7 +267,8 @@ class MoveService:
         return Exchange(b"".join(self._kind.commands.forget([one]) for one in shards), len(shards) * self._kind.records)
 
     def set_aside(self, writes: Sequence[Write], are_conflicts: bool) -> None:
-        append_writes(self._context.data_dir, map(self._kind.commands.for_client, writes), are_conflicts)
+        commands = map(self._kind.commands.for_client, writes)
+        append_writes(self._context.data_dir, commands, are_conflicts, is_synced=True)
 
     def has_set_aside(self) -> bool:
         return bool(set_aside_rows(self._context.data_dir))
