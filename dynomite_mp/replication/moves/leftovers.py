@@ -23,7 +23,7 @@ from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.replication.moves.merging import reading_time_ms
 from dynomite_mp.replication.moves.ports import MoveHost
-from dynomite_mp.replication.moves.ranges import Ranges, union, without
+from dynomite_mp.replication.moves.ranges import EVERYTHING, Ranges, union, without
 from dynomite_mp.replication.pager import fitting
 
 log = logging.getLogger("dynomite_mp.io")
@@ -59,14 +59,15 @@ def is_missing(shard: Shard, leaders: Iterable[Report], commits: Iterable[Commit
 
 
 def _commits_in(record: bytes | None) -> dict[Copy, Commit]:
-    """Release 0.3.0 has stored none."""
-    _, bracket, rest = (record or b"").partition(b"[")
+    """Release 0.3.0 has stored none. With a damaged record, any key may be a copy from an unknown source."""
+    if record is None or record == b"move":
+        return {}
     try:
-        rows = json.loads(bracket + rest) if bracket else ()
+        rows = json.loads(record[record.index(b"[") :])
         return {(name, union((first, last) for first, last in ranges)): tuple(commit) for name, ranges, commit in rows}
     except (ValueError, TypeError):
-        log.error("the record of the topology change is damaged, so its copied keys are deleted unchecked")
-        return {}
+        log.error("the record of the topology change is damaged, so the keys that it has left are set aside")
+        return {("", EVERYTHING): (0, 0, 0)}
 
 
 class Leftovers:

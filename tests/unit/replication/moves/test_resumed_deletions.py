@@ -218,3 +218,20 @@ def test_an_abort_sets_aside_the_copy_of_a_source_that_is_declared_lost():
     first.happen(first.life, first.mover.declare_lost, [world.map.ids[source.address]])
     assert world.run(10, lambda: not (world.map.target or new.stored.has_leftovers)), described(world)
     assert keys <= world.saved | keys_at(first) and not keys_at(new)
+
+
+@pytest.mark.parametrize("aborts", [False, True])
+@pytest.mark.parametrize(
+    ("record", "saved"), [(b"move", set()), (b"garbage", KEYS), (b'move 1 [["dc1/', KEYS), (b"move 1 [7]", KEYS)]
+)
+def test_a_copy_is_set_aside_if_its_record_is_damaged_but_not_if_that_is_from_0_3_0(record, saved, aborts):
+    world, new, _ = copying(*SHAPES["a rack"])
+    returns = FAULTS["kill"](world, new)
+    (name,) = (key for key in new.store.keys.values if key.endswith(b":" + leftovers.NAME.encode()))
+    new.store.keys.values[name] = record
+    if aborts:
+        world.order(world.map.aborted(), world.members[0])
+    returns()
+    world.run(3)
+    settle(world)
+    assert (world.saved, world.misplaced(), keys_at(new)) == (saved, [], set() if aborts else KEYS)
