@@ -100,6 +100,21 @@ def _first_in(path: Path) -> int:
     return int(path.name.rpartition("-")[2])
 
 
+def _set_size(fd: int, size_bytes: int) -> None:
+    """Truncate only if the size differs. A truncation waits for the disk, and after one to zero, so does close."""
+    if os.fstat(fd).st_size != size_bytes:
+        os.ftruncate(fd, size_bytes)
+
+
+def _overwrite(path: Path, content: bytes) -> None:
+    fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_CREAT, 0o600)
+    try:
+        os.pwrite(fd, content, 0)
+        _set_size(fd, len(content))
+    finally:
+        os.close(fd)
+
+
 @contextlib.contextmanager
 def _freed_later(paths: Sequence[Path]) -> Iterator[None]:
     """Keep these files open while they are deleted, so that a thread frees their space and no client waits for that."""
@@ -191,7 +206,7 @@ class SegmentFiles:
         newest.size_bytes, self.last = ends[-1] if ends else 0, newest.first + len(ends) - 1
         self.close()
         self._fd = os.open(newest.path, os.O_RDWR | os.O_CLOEXEC | os.O_CREAT, 0o600)
-        os.ftruncate(self._fd, newest.size_bytes)
+        _set_size(self._fd, newest.size_bytes)
         self._note_newest()
 
     def _note_newest(self) -> None:
@@ -200,7 +215,7 @@ class SegmentFiles:
         if self._note is not None and is_due:
             self._has_noted = True
             with contextlib.suppress(OSError):  # a full disk is reported when an entry is appended
-                self._note.write_bytes(sealed((self._segments[-1].first,)))
+                _overwrite(self._note, sealed((self._segments[-1].first,)))
 
     def _drop(self, start: int, end: int) -> None:
         """Old segments go oldest first and new ones newest first, so that a kill leaves no gap."""
