@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from dynomite_mp.protocol.log.entries import RESERVED
 from dynomite_mp.replication.moves.cluster_map import ClusterMap
 from dynomite_mp.workers.cluster_view import read_stored, write_stored
 from dynomite_mp.workers.io.log.files import claim, is_claimed
@@ -373,3 +374,15 @@ def test_a_lost_node_leaves_the_log_if_the_others_have_undone_the_change(nodes):
     wait_for(lambda: lost.call("get", own[0]) == values[own[0]], 30)
     assert read(lost, own) == {key: values[key] for key in own}
     wait_for(lambda: "set aside" in first.command("health", "--conf", str(first.conf_path)).stdout, 30)
+
+
+def test_a_node_without_a_log_does_not_scan_for_positions_again_before_it_copies(nodes, stores):
+    (first,) = started(nodes, {"dc1": {"r1": 1}}, servers=servers_of(stores[0]), **CONF)
+    fill(first, 10)
+    (second,) = start_waiting(nodes, first, [("dc1", "r1")], servers=servers_of(stores[1]))
+    assert call(stores[0], "config", "set", "slowlog-log-slower-than", "0", "slowlog-max-len", "100000") == b"OK"
+    change(first, add=[second])
+    commands = [row[3] for row in reversed(call(stores[0], "slowlog", "get", "-1"))]
+    record = next(at for at, words in enumerate(commands) if words[:2] == [b"SET", RESERVED + b"move"])
+    scans = [at for at, words in enumerate(commands) if words[0] == b"SCAN" and RESERVED + b"*" in words]
+    assert record < min(scans)  # the cleanup scans too
