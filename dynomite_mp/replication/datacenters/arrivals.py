@@ -7,6 +7,7 @@ with the latest of those writes is asked for its whole value:
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
+    a write that has created its key expires here     WANTED as needed, to its sender, unless it has a concurrent one
     a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
@@ -33,12 +34,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from dynomite_mp.datastore.interface import FlushRules, Job
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,
-    CREATE,
     DATABASE,
     DEADLINE,
     EXPECT,
@@ -75,6 +75,7 @@ from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, A
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, remote_origins, slot
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
+from dynomite_mp.replication.datacenters.unordered import Unordered
 from dynomite_mp.replication.datacenters.window import KeyWindow, Window
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
@@ -100,8 +101,7 @@ class Arrivals:
     ) -> None:  # fmt: skip
         self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
-        self._is_filling, self._supplied, self._clock, self._step = is_filling, supplied, clock, clock.unseen_step(0)
-        self._latest: dict[bytes, tuple[int, int]] = {}  # see `_latest_of`
+        self._is_filling, self._supplied = is_filling, supplied
         self._merger = Merger(window, copy.datastore, copy.missing, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
@@ -111,6 +111,7 @@ class Arrivals:
         self.sender_status: RemoteStatus | None = None
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
+        self._unordered = Unordered(copy.datastore.flush_rules, window, self._marks, own, clock)
         self._is_copying = False
 
     @property
@@ -132,32 +133,12 @@ class Arrivals:
         return operations if has_clock else [([], entry.clock, b"", FROM_REMOTE), *operations]
 
     def delete_unordered(self, entry: Arrived, writes: Sequence[Write]) -> list[Merged]:
-        """Delete a cache's items of which a write may have won only because this log's clock has stepped ahead.
-
-        A pending flush must not be deleted, so the wall clock decides about its item."""
-        rules, deleted = self._datastore.flush_rules, {}
-        if rules is None or entry.seen.get(self._own, 0) >= self._step:
-            return []
-        for write in (one for one in writes if one[KIND] in (OVERWRITE, CREATE, MODIFY)):
-            for key in write[KEYS]:
-                written, replaced = self._latest_of(entry, key, rules)
-                is_flush = rules.outlives_flush(key)
-                if is_flush and (write[KIND] != OVERWRITE or self._clock.wall_time_of(written) > entry.clock):
-                    continue
-                if (replaced if rules.is_increment(write) else written) > entry.clock:
-                    deleted[key], self.to_send[key] = write if is_flush else rules.deletion(key), (True, WHOLE)
-                    self._merger.expected[key] = None
-                    self._merger.to_want.pop(key, None)
+        """See unordered.py."""
+        deleted = self._unordered.deletions(entry, writes)
+        for key in deleted:
+            self.to_send[key], self._merger.expected[key] = (True, WHOLE), None
+            self._merger.to_want.pop(key, None)
         return [(list(deleted.values()), entry.clock, b"", FROM_REMOTE)] if deleted else []
-
-    def _latest_of(self, entry: Arrived, key: bytes, rules: FlushRules) -> tuple[int, int]:
-        """Return the clocks of the key's last concurrent write, and of the last one that has replaced the value."""
-        if key not in self._latest:
-            items = (self._window.keys.get(key) or KeyWindow()).unseen(entry.origin, entry.seen)
-            marks = self._marks.get(key, Marks()).unseen({**entry.seen, entry.origin: entry.number})
-            marks += [Mark(0, one.clock, one.clock * rules.replaces(one.write)) for one in items] or [Mark(0)]
-            self._latest[key] = max(one.clock for one in marks), max(one.overwritten for one in marks)
-        return self._latest[key]
 
     def _merge_run(
         self, entry: Arrived, writes: Sequence[Write], values: list[Merged], *, has_marks: bool
@@ -232,18 +213,19 @@ class Arrivals:
                 self._values[key] = False
                 continue
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
-            ours = self._marks.setdefault(key, Marks())
-            theirs = Marks.unpacked(packed)
+            ours, theirs = self._marks.setdefault(key, Marks()), Marks.unpacked(packed)
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
-            away = theirs.supplier if theirs.supplier in self._absent else 0
-            is_unordered, is_stale = self._is_unordered(page, key, theirs), bool(theirs.supplier)
+            away, is_stale = theirs.supplier if theirs.supplier in self._absent else 0, bool(theirs.supplier)
+            is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
             verdict = self._judge_value(page, key, writes, theirs, window)
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
             if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
-                verdict = Verdict(False, verdict.marks, sends=True)
+                verdict = self._keep_renewed(key, verdict, is_stale=is_stale)
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
+            if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
+                lifetimes.replace(key, Lifetime(), None, now)
             if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
                 self._stale[key] = list(writes)
             elif away and verdict.takes and not verdict.repeats:  # from now on, both wait for that datacenter
@@ -263,7 +245,7 @@ class Arrivals:
                 continue
             if verdict.sends and verdict.marks.writes:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
-            lifetime = lifetimes.replace(key, Lifetime(), None, now) if verdict.takes else lifetimes.of(key, now)
+            lifetime = lifetimes.of(key, now)
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
             taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
@@ -297,18 +279,13 @@ class Arrivals:
             return False
         return is_stale or any(one.clock == lifetime.changed for one in window.unseen(0, theirs.contains))
 
+    def _keep_renewed(self, key: bytes, taking: Verdict, *, is_stale: bool) -> Verdict:
+        if is_stale and not taking.repeats:  # the kept value is missing the writes for which the source waits
+            self._merger.lifetimes.note_incomplete(key)
+        return Verdict(False, taking.marks, sends=True, asks=taking.asks)
+
     def _is_removal(self, value: Sequence[Write]) -> bool:
         return len(value) == 1 and self._datastore.conflicts().is_removal(value[0])
-
-    def _is_unordered(self, page: Page, key: bytes, theirs: Marks) -> bool:
-        """Like `delete_unordered`, for a copied value. Its source may already have let the other write win."""
-        rules = self._datastore.flush_rules
-        if rules is None or rules.outlives_flush(key) or page.values.floor.get(self._own, 0) >= self._step:
-            return False
-        assert self._sender is not None
-        written, _ = self._latest_of(self._sender, key, rules)
-        latest = max([written, *(one.clock for one in theirs.writes.values())])
-        return page.mode is Mode.MERGES and any(0 < one.clock < latest for one in theirs.unseen(page.mine))
 
     def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
         ours, asked = self._marks[key], self._missing.supplier_of(key)
@@ -375,7 +352,8 @@ class Arrivals:
         marks, known = self._marks.get(key), joined(seen, {entry.origin: entry.number})
         unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
         unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
-        if (unseen or unnamed or not is_of_exact_value(age)) and lifetimes.of(key, now).outlasts(theirs, now):
+        may_be_better = unseen or unnamed or not is_of_exact_value(age)
+        if may_be_better and lifetimes.of(key, now).outlasts(theirs, now) and not self._awaits_only_writer(entry, key):
             _, form = self.to_send.get(key, (True, WHOLE))
             self.to_send[key] = True, max(WHOLE, form)
             return []
@@ -413,6 +391,12 @@ class Arrivals:
         again = repeats.unexpired(self._datastore, window, standing, now // 1000)
         repeated = repeats.repeated(self._datastore, value, again, now // 1000)
         return [(repeated, timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+
+    def _awaits_only_writer(self, entry: Arrived, key: bytes) -> bool:
+        """Return whether the key waits for the sender's value, and no other datacenter is known to have written it."""
+        items = (self._window.keys.get(key) or KeyWindow()).unseen(0, {})
+        writers = {item.origin for item in items} | self._marks.get(key, Marks()).known_beyond({}).keys()
+        return self._missing.supplier_of(key) == entry.place and all(place_of(one) == entry.place for one in writers)
 
     def _has_lost_entries(self, entry: Arrived) -> bool:
         """Return whether the sender is missing entries of its own. Its checkpoint may still have their writes."""

@@ -38,5 +38,7 @@ class Lifetimes:
     def of(self, key: bytes, now: int, was_absent: bool = ...) -> Lifetime:
         """Return the key's lifetime after the transaction's writes. `was_absent`: the transaction has found no such
         key."""
+    def note_incomplete(self, key: bytes) -> None:
+        """Record that the key's value is missing a write."""
     def replace(self, key: bytes, other: Lifetime, first_repeated: int | None, now: int) -> Lifetime:
         """Adopt another value's lifetime; the writes from `first_repeated` on are repeated on top of that value."""

@@ -214,6 +214,9 @@ cdef class Lifetimes:
         self.known[key] = lifetime, len(own)
         return lifetime
 
+    def note_incomplete(self, bytes key):
+        self.incomplete.add(key)
+
     def replace(self, bytes key, Lifetime other not None, first_repeated, int64_t now):
         cdef Lifetime lifetime = self.of(key, now).replaced_by(other, first_repeated, now)
         self.known[key] = lifetime, len(self.by_key.get(key, ()))

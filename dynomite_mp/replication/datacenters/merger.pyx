@@ -11,8 +11,8 @@ from dynomite_mp.replication.datacenters.window cimport Concurrent, Item, KeyWin
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, RELOAD, REMINDER, REPLAY,
-    SENT_VALUE, reminder_of,
+    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REMINDER,
+    REPLAY, SENT_VALUE, reminder_of,
 )
 
 OFFER, WHOLE, PORTABLE = 0, 1, 2    # how a value is wanted
@@ -168,6 +168,8 @@ cdef class Merger:
             if merged is None and wins and not is_later(rival_of(found, ""), entry.clock, entry.origin):
                 window.note_skipped(entry.origin, entry.number, entry.clock)
             self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
+            if write[DEADLINE] == NEW_KEY and is_expired(merged) and not found.latest:
+                self.want(entry, key, entry.place, True)    # its sender has emptied the key that had the deadline
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)
         if merged is not None and rival is None and deadline > self.now_ms:
@@ -188,7 +190,7 @@ cdef class Merger:
             self.want(entry, key, entry.place, False, OFFER, False)
         elif rival is not None and rival.origin != self.own:
             self.want(entry, key, place_of(rival.origin), False, OFFER, False)
-        elif merged and merged[0][KIND] == CANCELLED and merged[0][DEADLINE]:  # it may not have expired at the sender
+        elif is_expired(merged):   # it may not have expired at the sender
             self.want(entry, key, entry.place, False, OFFER, False)
         return 0
 
@@ -248,6 +250,11 @@ cdef class Merger:
         cdef bint has_passed = key in self.deadlines and self.deadlines[key] <= self.now_ms
         has_passed = has_passed or (window is not None and window.lifetime.first_deadline <= now)
         return has_passed and self.lifetimes.of(key, now, was_absent).has_no_deadline
+
+
+cdef bint is_expired(list merged) except -1:
+    """Return whether a write was dropped because its value has expired here."""
+    return bool(merged and merged[0][KIND] == CANCELLED and merged[0][DEADLINE])
 
 
 cdef Item rival_of(Concurrent found, str label):

@@ -1,0 +1,121 @@
+"""Runs in which each key has one datacenter that writes it, while links fail, logs overflow and one log is lost.
+
+Rule: a key without a conflict ends as on a single server. That also holds if it has expired in other datacenters.
+"""
+
+from itertools import combinations
+from random import Random
+
+from dynomite_mp.replication.log.ports import Limits
+
+from .damages import replica_disks
+from .datacenters import call, datacenters, settle_all
+from .store_commands import Keys
+from .world import UNIX_START_US
+
+KEYS = 4  # of each type and datacenter
+MARGIN_MS = 100  # no write comes so close to its key's deadline
+SHORT_MS = (700, 1500, 3000)
+EXPIRY = ("PEXPIRE K T", "PEXPIRE K T", "PEXPIRE K T", "PERSIST K", "PERSIST K", "PEXPIRE K 900000")
+BY_TYPE = {
+    "hash": ("HSET K V 1", "HSET K V 1", "HINCRBY K f 1", "HDEL K f"),
+    "counter": ("INCR K", "INCR K", "INCR K", "SET K V PX T"),
+    "list": ("RPUSH K V", "RPUSH K V", "RPUSH K V", "LPOP K"),
+}
+
+
+class SingleWriters:
+    def __init__(self, seed, *, restarts=False):
+        self._restarts = restarts
+        self.rng = rng = Random(f"single writers {seed}")
+        limits = Limits(log_bytes=rng.choice((6000, 30_000, 1 << 30)), recent_bytes=1500)
+        self.world, *self.machines = datacenters(
+            rng.choice((2, 3, 3, 3, 4)), limits=limits, seed=seed, delay_ms=rng.choice((2, 20, 80))
+        )
+        self.model, self.events = Keys(), [f"{len(self.machines)} datacenters, {limits.log_bytes=}"]
+        # Two datacenters without a table wait for an operator. A copy of all keys can overflow a small table.
+        self._forgetful, self._may_lose_log = rng.choice(self.machines), limits.log_bytes > 6000
+
+    @property
+    def _now_ms(self):
+        return (UNIX_START_US + self.world.now_us) // 1000
+
+    def _note(self, *words):
+        self.events.append(" ".join(map(str, (f"{self.world.now_us / 1e6:.3f}", *words))))
+
+    def _write(self):
+        rng, machine, kind = self.rng, self.rng.choice(self.machines), self.rng.choice(list(BY_TYPE))
+        key = f"{machine.datacenter}:{kind}:{rng.randrange(KEYS)}"
+        for template in rng.choices((*BY_TYPE[kind] * 2, *EXPIRY, "DEL K"), k=rng.randint(1, 3)):
+            if abs(self.model.expiries.get(key.encode(), 0) - self._now_ms) > MARGIN_MS:
+                names = {"K": key, "V": str(len(self.events)), "T": str(rng.choice(SHORT_MS))}
+                words = [names.get(word, word) for word in template.split()]
+                self._note(*words, "->", call(machine, *words))
+                self.model.execute([word.encode() for word in words], self._now_ms, 2)
+
+    def _change_links(self, share, spread_s):
+        """Cut that share of the links, and restore the others."""
+        for one, other in combinations(self.machines, 2):
+            pairs = {(one.member, other.member), (other.member, one.member)}
+            if self.rng.random() < share:
+                self._note("cut", one.datacenter, other.datacenter)
+                self.world.cut |= pairs
+            elif pairs <= self.world.cut:
+                delay_s = self.rng.random() * spread_s
+                self._note("link", one.datacenter, other.datacenter, f"in {delay_s:.3f} s")
+                self.world.at(int(delay_s * 1e6), self.world.cut.difference_update, pairs)
+
+    def _overflow(self):
+        machine = self.rng.choice(self.machines)
+        self._note("overflow", machine.datacenter)
+        for _ in range(20):
+            call(machine, "SET", f"filler:{machine.datacenter}", "x" * 2000)
+
+    def _lose_log(self):
+        self._restart(self._forgetful, loses_log=True)
+
+    def _restart(self, machine, *, loses_log=False):
+        self._note("lost log" if loses_log else "restart", machine.datacenter)
+        machine.kill()
+        self.world.run(0.01)
+        for name in replica_disks(machine) if loses_log else ():
+            del machine.disks[name]
+        machine.start()
+        self.world.run(2.5)
+
+    def run(self):
+        """Return the keys that differ from the model."""
+        rng = self.rng
+        for _ in range(rng.randint(1, 3)):
+            for step in range(2):
+                for _ in range(rng.choice((10, 40))):
+                    self._write()
+                    self.world.run(rng.choice((0, 0, 0.03)))
+                if not step:
+                    self.world.run(0.2)
+                    self._change_links(rng.choice((0.5, 1)), 0.5)
+            for _ in range(rng.randrange(3)):
+                self.world.run(rng.choice((0, 2.3)))
+                rng.choice((self._overflow, self._lose_log if self._may_lose_log else self._overflow))()
+            self.world.run(rng.choice((0, 3.2)))
+            self._change_links(rng.choice((0, 0, 0.4)), rng.choice((0, 0.2, 3)))
+            if self._restarts:
+                self.world.run(rng.choice((0.01, 0.1, 0.3, 1)))
+                self._restart(rng.choice(self.machines))
+            self.world.run(rng.choice((0, 0.3, 3.2)))
+        self.world.run(3.2)
+        self._change_links(0, 0.2)
+        self.world.run(0.3)
+        settle_all(self.world)
+        return list(self._differences())
+
+    def _state(self, keys, key):
+        keys.now_ms = self._now_ms
+        return keys.get(key), key in keys.expiries
+
+    def _differences(self):
+        stores = [machine.store.keys for machine in self.machines]
+        for key in sorted({key for keys in (self.model, *stores) for key in keys.values if key.startswith(b"dc")}):
+            expected, found = self._state(self.model, key), [self._state(keys, key) for keys in stores]
+            if any(one != expected for one in found):
+                yield f"{key.decode()} is {found} instead of {expected}"
