@@ -22,6 +22,7 @@ from tests.sim.log import (
     outages,
     overflows,
     power_cuts,
+    single_writers,
     wrong_clocks,
 )
 from tests.sim.log.mutants import MUTANTS
@@ -51,6 +52,7 @@ MUTANT_SEEDS, DISASTER_SEEDS = 200, 5000
 WIDE = {
     "disasters": disasters.problems_of,
     "expiring_fields": expiring_fields.problems_of,
+    "single_writers": single_writers.problems_of,
     "foundings": foundings.problems_of,
     "merge_histories": merge_histories.problems_of,
     "merge_matrix": merge_matrix.problems_of,

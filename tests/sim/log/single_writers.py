@@ -3,19 +3,22 @@
 Rule: a key without a conflict ends as on a single server. That also holds if it has expired in other datacenters.
 """
 
-from itertools import combinations
+import traceback
+from itertools import combinations, product
 from random import Random
 
 from dynomite_mp.replication.log.ports import Limits
 
 from .damages import replica_disks
-from .datacenters import call, datacenters, settle_all
+from .datacenters import call, datacenter_of, settle_all
+from .runs import started
 from .store_commands import Keys
 from .world import UNIX_START_US
 
 KEYS = 4  # of each type and datacenter
 MARGIN_MS = 100  # no write comes so close to its key's deadline
 SHORT_MS = (700, 1500, 3000)
+SHAPES = ((1, 1), (1, 1), (1, 2), (3, 1))
 EXPIRY = ("PEXPIRE K T", "PEXPIRE K T", "PEXPIRE K T", "PERSIST K", "PERSIST K", "PEXPIRE K 900000")
 BY_TYPE = {
     "hash": ("HSET K V 1", "HSET K V 1", "HINCRBY K f 1", "HDEL K f"),
@@ -25,14 +28,18 @@ BY_TYPE = {
 
 
 class SingleWriters:
-    def __init__(self, seed, *, restarts=False):
-        self._restarts = restarts
+    """`is_varied`: the datacenters have unequal shapes, and nodes restart while the links return."""
+
+    def __init__(self, seed, *, is_varied=False):
+        self._is_varied = is_varied
         self.rng = rng = Random(f"single writers {seed}")
         limits = Limits(log_bytes=rng.choice((6000, 30_000, 1 << 30)), recent_bytes=1500)
-        self.world, *self.machines = datacenters(
-            rng.choice((2, 3, 3, 3, 4)), limits=limits, seed=seed, delay_ms=rng.choice((2, 20, 80))
-        )
-        self.model, self.events = Keys(), [f"{len(self.machines)} datacenters, {limits.log_bytes=}"]
+        count, delay_ms = rng.choice((2, 3, 3, 3, 4)), rng.choice((2, 20, 80))
+        first, *remote = rng.choices(SHAPES, k=count) if is_varied else [(1, 1)] * count
+        self.world = started(seed, *first, limits, remote=remote, delay_ms=delay_ms)
+        settle_all(self.world)
+        self.machines = list({one.datacenter: one for one in self.world.machines.values()}.values())
+        self.model, self.events = Keys(), [f"{[first, *remote]} {limits.log_bytes=}"]
         # Two datacenters without a table wait for an operator. A copy of all keys can overflow a small table.
         self._forgetful, self._may_lose_log = rng.choice(self.machines), limits.log_bytes > 6000
 
@@ -56,7 +63,8 @@ class SingleWriters:
     def _change_links(self, share, spread_s):
         """Cut that share of the links, and restore the others."""
         for one, other in combinations(self.machines, 2):
-            pairs = {(one.member, other.member), (other.member, one.member)}
+            ours, theirs = datacenter_of(self.world, one), datacenter_of(self.world, other)
+            pairs = {*product(ours, theirs), *product(theirs, ours)}
             if self.rng.random() < share:
                 self._note("cut", one.datacenter, other.datacenter)
                 self.world.cut |= pairs
@@ -99,9 +107,9 @@ class SingleWriters:
                 rng.choice((self._overflow, self._lose_log if self._may_lose_log else self._overflow))()
             self.world.run(rng.choice((0, 3.2)))
             self._change_links(rng.choice((0, 0, 0.4)), rng.choice((0, 0.2, 3)))
-            if self._restarts:
+            if self._is_varied:
                 self.world.run(rng.choice((0.01, 0.1, 0.3, 1)))
-                self._restart(rng.choice(self.machines))
+                self._restart(rng.choice(list(self.world.machines.values())))
             self.world.run(rng.choice((0, 0.3, 3.2)))
         self.world.run(3.2)
         self._change_links(0, 0.2)
@@ -109,13 +117,23 @@ class SingleWriters:
         settle_all(self.world)
         return list(self._differences())
 
-    def _state(self, keys, key):
-        keys.now_ms = self._now_ms
-        return keys.get(key), key in keys.expiries
-
     def _differences(self):
-        stores = [machine.store.keys for machine in self.machines]
-        for key in sorted({key for keys in (self.model, *stores) for key in keys.values if key.startswith(b"dc")}):
-            expected, found = self._state(self.model, key), [self._state(keys, key) for keys in stores]
-            if any(one != expected for one in found):
-                yield f"{key.decode()} is {found} instead of {expected}"
+        self.model.now_ms, keys = self._now_ms, self.model
+        expected = {key: (keys.get(key), key in keys.expiries) for key in list(keys.values) if keys.get(key)}
+        for shard in self.world.shards:
+            owns = self.world.keys_in(shard)
+            for member, contents in self.world.contents(shard).items():
+                found = {key: (value, bool(deadline)) for key, (value, deadline) in contents.items()}
+                for key in sorted(key for key in {*expected, *found} if key.startswith(b"dc") and owns(key)):
+                    if found.get(key) != expected.get(key):
+                        yield f"{key.decode()} is {found.get(key)} at {member}, instead of {expected.get(key)}"
+
+
+def problems_of(seed):
+    """Return what is wrong with one run, followed by its events; nothing if it is clean."""
+    run = SingleWriters(seed, is_varied=bool(seed % 2))
+    try:
+        found = run.run()
+    except Exception:  # an invariant of the product, or datacenters that do not recover
+        found = [traceback.format_exc(-4)]
+    return [*found[:3], *run.events] if found else []

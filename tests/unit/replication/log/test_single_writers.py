@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.log.single_writers import SingleWriters
+from tests.sim.log.single_writers import SingleWriters, problems_of
 
 CASES = {
     "a waiting key is not returned to its only writer": 36,
@@ -20,6 +20,6 @@ def test_a_key_survives_its_expiry_in_other_datacenters(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(12))
 def test_keys_without_a_conflict_end_as_on_a_single_server(seed):
-    assert SingleWriters(seed, restarts=True).run() == []
+    assert problems_of(seed) == []
