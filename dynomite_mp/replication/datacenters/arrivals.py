@@ -7,7 +7,7 @@ with the latest of those writes is asked for its whole value:
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED as needed, to its sender
-    a write that has created its key expires here     WANTED as needed, to its sender, unless it has a concurrent one
+    a write is dropped, because its key has expired   WANTED, to its sender; as needed if no write is concurrent
     a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped

@@ -11,8 +11,8 @@ from dynomite_mp.replication.datacenters.window cimport Concurrent, Item, KeyWin
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.enums import POPPED_TWICE
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REMINDER,
-    REPLAY, SENT_VALUE, reminder_of,
+    CANCELLED, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, OVERWRITE, RELOAD, REMINDER, REPLAY,
+    SENT_VALUE, reminder_of,
 )
 
 OFFER, WHOLE, PORTABLE = 0, 1, 2    # how a value is wanted
@@ -167,9 +167,9 @@ cdef class Merger:
             window.has_skipped |= merged is None
             if merged is None and wins and not is_later(rival_of(found, ""), entry.clock, entry.origin):
                 window.note_skipped(entry.origin, entry.number, entry.clock)
-            self.want_if_it_may_differ(entry, key, window, rival, None if passed else merged)
-            if write[DEADLINE] == NEW_KEY and is_expired(merged) and not found.latest:
-                self.want(entry, key, entry.place, True)    # its sender has emptied the key that had the deadline
+            self.want_if_it_may_differ(entry, key, window, rival, merged)
+            if is_expired(merged) and not is_concurrent(found, entry):  # its sender may have emptied and filled the key
+                self.want(entry, key, entry.place, True, OFFER, passed)
         if is_expiry:
             return logged_change(write, merged, passed, self.now_ms, window is not None)
         if merged is not None and rival is None and deadline > self.now_ms:
@@ -255,6 +255,15 @@ cdef class Merger:
 cdef bint is_expired(list merged) except -1:
     """Return whether a write was dropped because its value has expired here."""
     return bool(merged and merged[0][KIND] == CANCELLED and merged[0][DEADLINE])
+
+
+cdef bint is_concurrent(Concurrent found, Arrived entry) except -1:
+    """`found` can also have writes that the entry has seen; see KeyWindow.concurrent."""
+    cdef Item last
+    for last in found.latest.values():
+        if last.is_unseen(entry.origin, entry.seen):
+            return True
+    return False
 
 
 cdef Item rival_of(Concurrent found, str label):

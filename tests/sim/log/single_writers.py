@@ -8,9 +8,10 @@ from itertools import combinations, product
 from random import Random
 
 from dynomite_mp.replication.log.ports import Limits
+from tests.kit.operations import Transaction
 
 from .damages import replica_disks
-from .datacenters import call, datacenter_of, settle_all
+from .datacenters import call, datacenter_of, replied, settle_all
 from .runs import started
 from .store_commands import Keys
 from .world import UNIX_START_US
@@ -25,13 +26,18 @@ BY_TYPE = {
     "counter": ("INCR K", "INCR K", "INCR K", "SET K V PX T"),
     "list": ("RPUSH K V", "RPUSH K V", "RPUSH K V", "LPOP K"),
 }
+REFILLS = {
+    "hash": ("HDEL K f", "HINCRBY K f 1"),
+    "counter": ("DEL K", "INCR K"),
+    "list": ("LPOP K", "RPUSH K V"),
+}
 
 
 class SingleWriters:
     """`is_varied`: the datacenters have unequal shapes, and nodes restart while the links return."""
 
-    def __init__(self, seed, *, is_varied=False):
-        self._is_varied = is_varied
+    def __init__(self, seed, *, is_varied=False, has_transactions=False):
+        self._is_varied, self._has_transactions = is_varied, has_transactions
         self.rng = rng = Random(f"single writers {seed}")
         limits = Limits(log_bytes=rng.choice((6000, 30_000, 1 << 30)), recent_bytes=1500)
         count, delay_ms = rng.choice((2, 3, 3, 3, 4)), rng.choice((2, 20, 80))
@@ -53,12 +59,28 @@ class SingleWriters:
     def _write(self):
         rng, machine, kind = self.rng, self.rng.choice(self.machines), self.rng.choice(list(BY_TYPE))
         key = f"{machine.datacenter}:{kind}:{rng.randrange(KEYS)}"
-        for template in rng.choices((*BY_TYPE[kind] * 2, *EXPIRY, "DEL K"), k=rng.randint(1, 3)):
-            if abs(self.model.expiries.get(key.encode(), 0) - self._now_ms) > MARGIN_MS:
-                names = {"K": key, "V": str(len(self.events)), "T": str(rng.choice(SHORT_MS))}
-                words = [names.get(word, word) for word in template.split()]
-                self._note(*words, "->", call(machine, *words))
-                self.model.execute([word.encode() for word in words], self._now_ms, 2)
+        templates = rng.choices((*BY_TYPE[kind] * 2, *EXPIRY, "DEL K"), k=rng.randint(1, 3))
+        if self._has_transactions and rng.random() < 0.5:
+            self._execute(machine, key, rng.choice((templates, REFILLS[kind])))
+        else:
+            for template in templates:
+                self._execute(machine, key, [template])
+
+    def _execute(self, machine, key, templates):
+        if abs(self.model.expiries.get(key.encode(), 0) - self._now_ms) > MARGIN_MS:
+            names = {"K": key, "V": str(len(self.events)), "T": str(self.rng.choice(SHORT_MS))}
+            commands = [tuple(names.get(word, word).encode() for word in one.split()) for one in templates]
+            reply = replied(machine, Transaction(commands) if commands[1:] else commands[0])
+            self._note(b"; ".join(map(b" ".join, commands)).decode(), "->", reply)
+            for words in commands:
+                self.model.execute(words, self._now_ms, 2)
+
+    def _create_elsewhere(self):
+        """Let any datacenter create each key. Its writer has seen that before it writes."""
+        for machine, kind, number in product(self.machines, BY_TYPE, range(KEYS)):
+            key = f"{machine.datacenter}:{kind}:{number}"
+            self._execute(self.rng.choice(self.machines), key, [REFILLS[kind][-1], "PEXPIRE K 3000"])
+        self.world.run(0.3)
 
     def _change_links(self, share, spread_s):
         """Cut that share of the links, and restore the others."""
@@ -94,6 +116,8 @@ class SingleWriters:
     def run(self):
         """Return the keys that differ from the model."""
         rng = self.rng
+        if self._has_transactions:
+            self._create_elsewhere()
         for _ in range(rng.randint(1, 3)):
             for step in range(2):
                 for _ in range(rng.choice((10, 40))):
@@ -131,7 +155,7 @@ class SingleWriters:
 
 def problems_of(seed):
     """Return what is wrong with one run, followed by its events; nothing if it is clean."""
-    run = SingleWriters(seed, is_varied=bool(seed % 2))
+    run = SingleWriters(seed, is_varied=seed % 4 == 1, has_transactions=seed % 3 > 0)
     try:
         found = run.run()
     except Exception:  # an invariant of the product, or datacenters that do not recover

@@ -1,8 +1,15 @@
 """A key that only one datacenter writes ends as on a single server, in the simulator."""
 
+from copy import deepcopy
+
 import pytest
 
+from tests.kit.operations import Transaction
+from tests.sim.log.datacenters import datacenters, replied, settled
+from tests.sim.log.runs import partition
+from tests.sim.log.scripts import stored
 from tests.sim.log.single_writers import SingleWriters, problems_of
+from tests.unit.replication.log.test_catch_up import write
 
 CASES = {
     "a waiting key is not returned to its only writer": 36,
@@ -23,3 +30,29 @@ def test_a_key_survives_its_expiry_in_other_datacenters(seed):
 @pytest.mark.parametrize("seed", range(12))
 def test_keys_without_a_conflict_end_as_on_a_single_server(seed):
     assert problems_of(seed) == []
+
+
+REFILLS = {
+    "list": ("RPUSH k a", "LPOP k", "RPUSH k b", "RPUSH k c"),
+    "hash": ("HSET k a 1", "HDEL k a", "HSET k b 1", "HSET k c 1"),
+    "set": ("SADD k a", "SREM k a", "SADD k b", "SADD k c"),
+}
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("concurrent", ["", "earlier", "later"])
+@pytest.mark.parametrize("kind", REFILLS)
+def test_a_refill_that_arrives_after_the_former_deadline_leaves_all_datacenters_equal(kind, concurrent, count):
+    world, creator, writer, *_ = datacenters(count)
+    creation, *refill, other = REFILLS[kind]
+    write(creator, creation, "PEXPIRE k 2000")
+    world.run(0.3)
+    heal = partition(world, [writer.member])
+    write(creator, *[other] * (concurrent == "earlier"))
+    replied(writer, Transaction(tuple(tuple(text.encode().split()) for text in refill)))
+    value = deepcopy(stored(writer, "k"))
+    write(creator, *[other] * (concurrent == "later"))
+    world.run(2)
+    heal()
+    settled(world)
+    assert value and stored(creator, "k") in ([value, None] if concurrent else [value])
