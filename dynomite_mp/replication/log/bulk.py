@@ -240,9 +240,10 @@ class Bulk:
         """Return the answer, and the frames that this part completes."""
         name, frames = (member, (shard, part.channel)), []
         arrival = self._arrivals.get(name)
+        # After a restart, a part that was sent before the first receipt may have begun an arrival without that one.
+        if part.confirmed > (arrival.received if arrival is not None and arrival.id == part.queue else 0):
+            return Receipt(part.channel, part.queue, LOST, part.sent_ms), []
         if arrival is None or arrival.id != part.queue:
-            if part.confirmed:
-                return Receipt(part.channel, part.queue, LOST, part.sent_ms), []
             arrival = self._arrivals[name] = Arrival(part.queue, now_ms)
         if part.number >= arrival.received and part.number not in arrival.early:
             arrival.early[part.number], arrival.moved_ms = part, now_ms

@@ -120,6 +120,19 @@ def test_a_full_sync_makes_room_for_heartbeats_again_if_the_link_becomes_slow():
     assert leader(new).exchange.is_filling
 
 
+def test_a_queue_ends_if_its_receiver_restarts_before_the_first_receipt_arrives():
+    limits = Limits(part_bytes=400)
+    sender, receiver, restarted = (Bulk(name, limits, count(1).__next__) for name in "abb")
+    sender.add("b", ("shard", VALUES), bytes(800), 0)
+    (_, first), (_, second) = sender.due("b", 0)
+    sender.on_receipt("b", "shard", receiver.on_part("a", "shard", first, 1)[0], 2)
+    restarted.on_part("a", "shard", second, 3)
+    sender.tick(now_ms := 2 * limits.silence_ms)
+    ((_, again),) = sender.due("b", now_ms)
+    sender.on_receipt("b", "shard", restarted.on_part("a", "shard", again, now_ms)[0], now_ms)
+    assert not sender.queues
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_frames_arrive_whole_and_in_order_if_parts_and_receipts_overtake_each_other_or_get_lost(seed):
     rng, limits = Random(seed), Limits(part_bytes=400)
