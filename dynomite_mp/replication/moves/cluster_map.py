@@ -20,6 +20,7 @@ from dynomite_mp.replication.log.shards import Shard, has_replicas, member_of, s
 from dynomite_mp.replication.moves.ranges import Ranges, union
 
 FENCE_VERSIONS: Final = 1000
+SWITCHED_LOGS_MOST: Final = 1000
 
 
 class MapNode(NamedTuple):
@@ -92,6 +93,9 @@ class MapFields(NamedTuple):
     from the list."""
     switched_us: int = 0
     """The time of the last switch, and at least the clock of every entry before it. 0: release 0.3.0 has dropped it."""
+    switched_logs: tuple[int, ...] = ()
+    """The ids of the logs that have ended at a switch, the latest first. New disks with an old configuration found
+    other logs. All their writes are later than the switch, whatever the clocks say."""
 
 
 class ClusterMap(MapFields):
@@ -107,7 +111,7 @@ class ClusterMap(MapFields):
         """Take the fields as msgpack or JSON gives them."""
         cluster, version, generation, nodes, target, lost, *rest = plain[: len(cls._fields)]
         found = cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
-        return found._replace(dead=tuple(found.dead))
+        return found._replace(dead=tuple(found.dead), switched_logs=tuple(found.switched_logs))
 
     @cached_property
     def layout(self) -> Layout:
@@ -141,11 +145,8 @@ class ClusterMap(MapFields):
     # ---- the next version
 
     def begun(self, target: Nodes, lost: Sequence[str], rate: int, nonce: int) -> "ClusterMap":
-        version = self.version + 1
-        return ClusterMap(
-            self.cluster or nonce, version, self.generation, self.nodes, target, tuple(lost), rate, version,
-            switched_us=self.switched_us,
-        )  # fmt: skip
+        settled = self._settled(self.generation, self.nodes)._replace(cluster=self.cluster or nonce)
+        return settled._replace(target=target, lost=tuple(lost), rate=rate, next_generation=settled.version)
 
     def paused(self) -> "ClusterMap":
         return self._replace(version=self.version + 1, is_paused=True)
@@ -157,8 +158,8 @@ class ClusterMap(MapFields):
         return self._settled(self.generation, self.nodes)
 
     def _settled(self, generation: int, nodes: Nodes) -> "ClusterMap":
-        version = self.version + 1
-        return ClusterMap(self.cluster, version, generation, nodes, rate=self.rate, switched_us=self.switched_us)
+        settled = ClusterMap(self.cluster, self.version + 1, generation, nodes, rate=self.rate)
+        return settled._replace(switched_us=self.switched_us, switched_logs=self.switched_logs)
 
     def recovered(self, dead: Iterable[str], heard: Iterable[str] = ()) -> "ClusterMap":
         """Abort the change if it has not switched. An earlier decision holds until its node returns.
@@ -174,10 +175,11 @@ class ClusterMap(MapFields):
         """End the decision about a node. Otherwise a restored node would apply it when that node is absent again."""
         return self._replace(version=self.version + 1, dead=tuple(other for other in self.dead if other != one))
 
-    def switched(self, clock_us: int = 0) -> "ClusterMap":
+    def switched(self, clock_us: int = 0, logs: Iterable[int] = ()) -> "ClusterMap":
         if self.layout.has_log:
             settled = self._settled(self.next_generation, self.target)
-            return settled._replace(switched_us=max(clock_us, self.switched_us))
+            ids = (*sorted(set(logs)), *self.switched_logs)[:SWITCHED_LOGS_MOST]
+            return settled._replace(switched_us=max(clock_us, self.switched_us), switched_logs=ids)
         return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0)
 
 

@@ -7,7 +7,8 @@ Its own full sync deletes those writes, and the log of that datacenter brings th
 
 In an old log of one datacenter, entries have no rising clocks. After a clock error, a write from before the switch can
 look later, and a merge would repeat it. So the values of the written keys are set aside for an operator instead. Those
-of an isolated leader's last entries count whatever its clock has shown. Without a position, the commands are saved too.
+of an isolated leader's last entries, and of the entries behind the copy, count whatever the clock has shown. Without a
+position, the commands are saved too.
 A node that the switch has removed sets its values aside too, because it has no replica that could settle a conflict.
 
 Invariants:
@@ -159,9 +160,13 @@ def _has_clocks(disk: Disk) -> bool:
     return all(one.is_sent or one.seen for one in map(entry_of, entries.read(entries.last, 0)))
 
 
-def _last_copied(disk: Disk, entries: EntryLog) -> int:
-    """Return the log's last entry when its files were found to be copies, or UNLIMITED if they never were."""
-    term, seq = ballot.copied if (ballot := ballot_in(disk.load("ballot"))) else START
+def _last_copied(disk: Disk, entries: EntryLog, switched_logs: Sequence[int]) -> int:
+    """Return the log's last entry when its files were found to be copies, or UNLIMITED if they never were. A log that
+    has taken part in no switch counts as an empty copy."""
+    ballot = ballot_in(disk.load("ballot"))
+    if ballot and switched_logs and ballot.log_id not in switched_logs:
+        return 0
+    term, seq = ballot.copied if ballot else START
     return entries.common([(term, seq)], seq, {}) if seq else UNLIMITED
 
 
@@ -312,9 +317,11 @@ class OldWrites:
     def _collect_log(self, name: str) -> Job[None]:
         entries, switched_us = EntryLog(self._host.disk(name)), self._map.switched_us
         _, last_elected = (0, entries.last) if self._merges else entries.position_at(entries.last)
+        # The switch has not waited for a lost node, which is no member any more.
+        copied = _last_copied(self._host.disk(name), entries, self._map.switched_logs if self._datacenter else ())
+        last_elected = last_elected if self._merges else min(last_elected, copied)
         if last_elected < entries.last:
             self._outbox_after_us = 0
-        copied = _last_copied(self._host.disk(name), entries)
         self._copied |= {name: copied} if copied < UNLIMITED else {}
         has_all = entries.first <= 1 or (0 < first_clock(entries) <= switched_us and entries.first <= copied + 1)
         if not (self._merges and has_all):

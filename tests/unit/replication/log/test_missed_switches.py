@@ -192,6 +192,33 @@ def test_a_write_with_a_time_from_before_the_switch_is_set_aside(has_overflowed)
     assert has_overflowed or world.saved == {b"fresh", b"visits", b"gone"}
 
 
+@pytest.mark.parametrize("is_new", [False, True], ids=["restored disks", "new disks"])
+@pytest.mark.parametrize("remote", [[], [(1, 1), (1, 1)]], ids=["one datacenter", "three"])
+def test_no_write_with_a_slow_clock_is_dropped_when_the_replicas_of_an_old_log_meet(remote, is_new):
+    world = MovingWorld(1, 1 if remote else 2, remote=remote, delay_ms=10)
+    world.start()
+    first, second, *_ = machines = list(world.members)
+    write(first, "SET early old")
+    settle(world)
+    copies = empty([first, second]) if is_new else copy_of(first) | copy_of(second)
+    world.change(add=[("dc1", "r8"), ("dc1", "r9")] if not remote else [(machines[-1].datacenter, "r0")])
+    settle(world)
+    for machine in copies:
+        machine.kill()
+        machine.stop_store()
+        machine.clock_offset_us = -60_000_000
+    heal = apart(world, copies)
+    start(copies, copies, with_position=True)
+    world.run(8)
+    write(first, "SET fresh v")
+    world.run(1)
+    for machine in copies:
+        machine.clock_offset_us = 0
+    heal()
+    assert b"early" in settle(world)
+    assert world.saved == {b"fresh"}
+
+
 def test_all_values_are_set_aside_if_the_log_has_lost_writes_with_a_time_from_before_the_switch():
     world, copies = changed((1, 1), age_s=10)
     (second,) = stop(world, "dc2")

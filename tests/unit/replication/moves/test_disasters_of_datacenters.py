@@ -34,6 +34,8 @@ SEEDS = {
     "a shard loses its position during its fill, and all other machines are lost": 3679,
     "a node is restored to the moment after it has found its datastore outdated": 4521,
     "a leader with unmerged writes loses its log, and starts it anew before its origin has begun": 530,
+    "new disks take writes with a time from before the switch": 4215,
+    "a receiver restarts between the first two parts of a frame": 4742,
 }
 
 
