@@ -106,9 +106,9 @@ class CatchUp:
 
     @property
     def _is_outdated(self) -> bool:
-        """Whether it has only keys without a position. Any other full sync begins with a source's page."""
-        place = self._positions.place
-        return self._has_begun_fill and all(place_of(one) == place for one in remote_origins(self._copy.origins))
+        """Whether it has only keys without a position. Any other full sync has taken a source's page."""
+        places = set(map(place_of, remote_origins(self._copy.origins))) - {self._positions.place}
+        return self._has_begun_fill and not (places or self._copy.origins.get(slot(Slot.COPIED)))
 
     @property
     def holds_entries(self) -> bool:

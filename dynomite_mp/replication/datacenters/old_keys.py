@@ -6,6 +6,7 @@
 
 In the first row, the remains of an unfinished sync stay only by an operator's order, because they may have a part of a
 transaction. They are added last, so that they replace no value of a whole copy.
+A full sync from another datacenter stays unfinished if the datastore loses all its keys, so the shard still serves none.
 If only some shards of a datacenter have followed the log, the first row applies to the keys of its other shards.
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """
@@ -19,6 +20,7 @@ from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOU
 from dynomite_mp.protocol.log.messages import Contents, Remains, RemoteStatus
 from dynomite_mp.replication.datacenters.marks import covers
 from dynomite_mp.replication.datacenters.origins import (
+    COPIED,
     MISSED_SWITCH,
     PART,
     PART_OF_FILL,
@@ -52,7 +54,7 @@ class OldKeys:
     def origins(self) -> Job[dict[int, int]]:
         """Return the origins that account for the keys of a leader that has lost its position."""
         if not (yield from self._copy.has_keys()):
-            return {}
+            return {slot(Slot.FILL): 1, COPIED: 1} if is_part_of_fill(self._part) else {}
         held = {} if (yield from predate_switch(self._copy)) else self._held
         return {slot(Slot.FILL): 1, **held, **self._part}
 

@@ -5,6 +5,7 @@ import pytest
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import node_id_of, recovery_rows
+from tests.sim.log.damages import empty_datastore
 from tests.sim.log.datacenters import settled
 from tests.sim.log.runs import FAULTS, ask, partition, started
 from tests.sim.log.scripts import stored
@@ -106,6 +107,48 @@ def test_an_empty_shard_waits_for_the_one_of_two_source_shards_that_has_a_part_o
     elect(new)
     settled(world)
     assert keys_of(source) == copied | keys_of(whole) < set(KEYS)
+
+
+def emptied_without_its_source(racks, times):
+    """Return the world, the dead source, what restarts it, and the machines that have lost their part of the keys."""
+    world, (source, *new) = syncing([(racks, 1)], racks)
+    restart = FAULTS["kill"](world, source)
+    world.run(1)
+    for _ in range(times):
+        for machine in new:
+            machine.kill()
+            machine.stop_store()
+            empty_datastore(None, machine)
+        for machine in new:
+            machine.is_store_up = True
+            machine.start()
+        world.run(6)
+        for machine in new:
+            assert all("nothing was executed" in ask(machine, command, "k0").text for command in ("GET", "DEL"))
+    return world, source, restart, new
+
+
+@pytest.mark.parametrize(("racks", "times"), [(1, 1), (1, 2), (2, 1), (3, 1)])
+def test_a_shard_that_loses_its_datastore_during_the_sync_serves_nothing_until_its_source_returns(racks, times):
+    world, _, restart, _ = emptied_without_its_source(racks, times)
+    restart()
+    settled(world)
+    assert all(keys_of(one) == set(KEYS) for one in world.machines.values())
+
+
+def test_such_a_shard_serves_if_its_source_returns_empty():
+    world, source, _, (new,) = emptied_without_its_source(1, 1)
+    FAULTS["new_machine"](world, source)()
+    settled(world)
+    assert ask(new, "INCR", "n") == 1
+
+
+def test_such_a_shard_serves_once_its_source_is_declared_lost():
+    world, source, _, (new,) = emptied_without_its_source(1, 1)
+    assert any("its full sync from another datacenter is unfinished" in row.reason for row in recovery_rows(new.node))
+    new.happen(new._life, new.node.decide, Decide([source.member]))
+    world.run(1)
+    assert ask(new, "INCR", "n") == 1
 
 
 def with_one_lost_source(limits=None):
