@@ -91,7 +91,7 @@ def ready(node: NodeMetrics, now_ns: int) -> Verdict:
     racks = {(member.dc, member.rack) for member in node.cluster.members if not member.is_local}
     has_all = not any(member.is_local and (member.dc, member.rack) in racks for member in node.cluster.members)
     what = "this one serves all keys alone" if has_all else "keys that they own are not served"
-    what = "this one has no majority" if has_all and CANNOT_SERVE in reasons else what
+    what = "this one cannot serve alone" if has_all and CANNOT_SERVE in reasons else what
     return Verdict(is_good and has_all, (*reasons, f"none of the other {len(peers)} nodes can be reached; {what}"))
 
 

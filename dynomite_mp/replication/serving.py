@@ -46,6 +46,8 @@ class ShardView(NamedTuple):
     epoch: int = 0
     unlinked: Collection[str] = ()
     """The replicas that are reachable or in sync, and to which this node has no direct link."""
+    awaits_keys: bool = False
+    """It needs the keys of another datacenter, and none serves in its place."""
 
 
 class Obstacle(NamedTuple):
@@ -89,6 +91,8 @@ def obstacle_of(views: Sequence[ShardView]) -> Obstacle | None:
     if not unserved or (len(unserved) < len(views) and 2 * len(reached) >= len(members)):
         return None
     counts = f"{len(unserved)} of {len(views)} shards"
+    if all(view.awaits_keys for view in unserved):
+        return Obstacle(f"{counts} wait for the keys of another datacenter", is_election=True)
     if all(view.can_elect for view in unserved):
         return Obstacle(f"{counts} have no leader that can commit writes", is_election=True)
     return Obstacle(f"too few replicas of {counts} are available for the consistency level")

@@ -6,7 +6,7 @@
 
 In the first row, the remains of an unfinished sync stay only by an operator's order, because they may have a part of a
 transaction. They are added last, so that they replace no value of a whole copy.
-A full sync from another datacenter stays unfinished if the datastore loses all its keys, so the shard still serves none.
+A full sync from another datacenter stays unfinished if the datastore loses all its keys. The shard still serves none.
 If only some shards of a datacenter have followed the log, the first row applies to the keys of its other shards.
 Keys from before a change of the topology have no such writes, apart from those that moves/missed_switch.py saves.
 """

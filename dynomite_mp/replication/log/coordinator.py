@@ -95,6 +95,11 @@ class Coordinator:
         return self._stream.leader
 
     @property
+    def awaits_keys(self) -> bool:
+        """Whether only another datacenter can serve the shard."""
+        return self._is_filling and not self._stream.leader
+
+    @property
     def is_idle(self) -> bool:
         return not (self._stream.sent or self._stream.unsent or self.outbox.earlier)
 

@@ -338,8 +338,10 @@ class ServiceWatch:
         for shard, coordinator in zip(node.shards, node.coordinators, strict=True):
             view = serving.view_with_log(shard, node.statuses(shard), linked, needs_quorum=needs_quorum)
             forwarding = coordinator.forwarding  # a sole replica fails over to another datacenter
-            fails_over = len(shard.members) == 1 and forwarding is not None and forwarding.can_fail_over
-            views.append(view._replace(is_served=True) if fails_over else view)
+            can_fail_over = forwarding is not None and forwarding.can_fail_over
+            if coordinator.awaits_keys and not can_fail_over:
+                view = view._replace(is_served=False, awaits_keys=True)
+            views.append(view._replace(is_served=True) if len(shard.members) == 1 and can_fail_over else view)
         return views
 
     def _judge(self, me: str, views: Sequence[ShardView], obstacle: Obstacle | None) -> tuple[str, tuple[str, ...]]:

@@ -1,8 +1,11 @@
 """Datacenters are replaced, restored, lost and partitioned. tests/unit/replication/log/test_catch_up.py has more."""
 
+from random import Random
+
 import pytest
 
 from tests.kit import damage, releases
+from tests.kit.admin_port import get
 from tests.kit.cluster import contents, is_normal, many, running_cluster
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.outage import partitioned
@@ -58,6 +61,27 @@ def test_a_replaced_machine_is_filled_from_one_of_two_other_datacenters(cluster)
     wait_for(lambda: is_normal(new), PATIENCE_S, "the node to be filled")
     assert len(contents(new, b"new:")) == 500
     wait_held(cluster.nodes, "new:", {f"new:{number}": b"3" if number else b"5" for number in range(500)})
+
+
+def test_a_datacenter_that_is_emptied_during_its_fill_is_not_ready_while_its_source_is_down():
+    layout = {name: LAYOUT[name] for name in ("dc1", "dc2")}
+    with running_cluster(layout, debug_dc_bandwidth_bytes=400_000, **SETTINGS) as cluster:
+        source, new = cluster.nodes
+        new.stop()
+        damage.lose_disk(new)
+        random = Random(0)
+        write(source, *(f"SET part:{number} {random.randbytes(1000).hex()}" for number in range(3000)))
+        new.start()
+        wait_for(lambda: len(contents(new, b"part:")) > 200, PATIENCE_S, "a part of the keys")
+        source.kill()
+        new.stop()
+        damage.lose_datastore(new)
+        new.start()
+        wait_for(lambda: "wait for the keys of another datacenter" in new.log(), PATIENCE_S)
+        assert get(new, "/health/ready")[0] == 503
+        source.start()
+        wait_for(lambda: get(new, "/health/ready")[0] == 200, PATIENCE_S)
+        assert new.call("EXISTS", "part:0", "part:2999") == 2
 
 
 def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(cluster):
