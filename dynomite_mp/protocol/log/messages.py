@@ -300,6 +300,8 @@ class LogInfo(NamedTuple):
     """That of the leader's ballot."""
     epoch_ids: dict[int, int] = {}
     """Of the epochs among `terms`, as far as the leader knows them; see EntryLog."""
+    is_in_fill: bool = False
+    """The shard has only a part of another datacenter's keys."""
 
 
 class Append(NamedTuple):

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOURCE, WRITES, entry_of
+from dynomite_mp.protocol.log.entries import FROM_REMOTE, FROM_REMOTE_VALUE, SOURCE, START, WRITES, entry_of
 from dynomite_mp.protocol.log.messages import Contents, Remains, RemoteStatus
 from dynomite_mp.replication.datacenters.marks import covers
 from dynomite_mp.replication.datacenters.origins import (
@@ -62,7 +62,8 @@ class OldKeys:
 def _unfinished_sync(copy: LocalCopy) -> dict[int, int]:
     """Return origins that say whether the keys are the remains of a sync. The log must not have begun anew."""
     newest = next(map(entry_of, copy.log.read(copy.log.last, 0)), None)
-    if newest is not None and PART in newest.seen and copy.datastore.flush_rules is None:
+    is_at_sync = copy.ballot.in_fill_at > START and copy.log.position_at(copy.log.last) <= copy.ballot.in_fill_at
+    if (is_at_sync or (newest is not None and PART in newest.seen)) and copy.datastore.flush_rules is None:
         return {PART: PART_OF_FILL}
     return {PART: 1} if copy.remains is Remains.PART else {}
 

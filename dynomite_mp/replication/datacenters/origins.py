@@ -105,6 +105,11 @@ PART_OF_FILL: Final = 2  # of a full sync from another datacenter
 UNNAMED_SEQ, UNNAMED_CLOCK = slot(Slot.UNNAMED), slot(Slot.UNNAMED, 1)
 
 
+def is_in_fill(origins: Mapping[int, int]) -> bool:
+    """Return whether the shard has only a part of another datacenter's keys."""
+    return bool(origins.get(FILL, 0) % 2 and (origins.get(COPIED) or origins.get(PART) == PART_OF_FILL))
+
+
 def unnamed_until_us(origins: Mapping[int, int], since: int) -> int:
     """Return up to when a catch-up behind that entry has claimed writes without their keys, or 0."""
     return origins[UNNAMED_CLOCK] if origins.get(UNNAMED_SEQ, 0) > since else 0

@@ -29,8 +29,6 @@ from dynomite_mp.replication.datacenters.deadlines import own_offset
 from dynomite_mp.replication.datacenters.marks import FLOOR_KEY, OWN, Mark, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import (
     BASE_LEAST,
-    COPIED,
-    FILL,
     HAS_RANGES,
     LOG_BITS,
     PART,
@@ -39,6 +37,7 @@ from dynomite_mp.replication.datacenters.origins import (
     RemoteShard,
     Slot,
     is_base,
+    is_in_fill,
     origin_of,
     overlaps,
     place_of,
@@ -207,7 +206,7 @@ class Positions:
         found = remote_origins(origins)
         copied = {own: origins[own] for one in found if origins.get(own := slot(Slot.COPIED, one), 0) > found[one]}
         offset = own_offset(self._env) if self._copy.datastore.flush_rules else {}
-        if origins.get(FILL, 0) % 2 and (origins.get(COPIED) or origins.get(PART) == PART_OF_FILL):
+        if is_in_fill(origins):
             copied[PART] = PART_OF_FILL
         if HAS_RANGES in origins:
             slots = ((slot(Slot.RANGE, one, place), last) for one, last in found.items() for place in self.remote)

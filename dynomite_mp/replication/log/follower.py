@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import FUNCTIONS, UNREAD_CLOCK_MS, Job
-from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, WRITES, Entry, entry_of
+from dynomite_mp.protocol.log.entries import AT_ONE, FIRST_SEQ, KEYS, KIND, RELOAD, START, WRITES, Entry, entry_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents, Follow, Held, Keys, LogInfo, Remains, Replies
 from dynomite_mp.protocol.log.unpacking import sliced_entry
 from dynomite_mp.replication.copy import FULL, Copier, Goal, Pass, Source
@@ -359,7 +359,8 @@ class Follower:
             copy.log.reset(log_info.terms, log_info.last, log_info.epoch_ids)
         self._lower_unmerged(copy.log.last)
         merged_through = log_info.last if copy.ballot.has_prior_keys else copy.ballot.merged_through
-        copy.promise(base=log_info.base, has_prior_keys=False, merged_through=merged_through)
+        in_fill_at = (log_info.epoch, log_info.last) if log_info.is_in_fill else START
+        copy.promise(base=log_info.base, has_prior_keys=False, merged_through=merged_through, in_fill_at=in_fill_at)
         copy.mark_dirty([FUNCTIONS, *dirty], copy.log.last + 1)
         self._copier.start(Goal.SYNC, passes)
         self._start(log_info)

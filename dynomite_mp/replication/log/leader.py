@@ -38,6 +38,7 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.copy import Source
 from dynomite_mp.replication.datacenters.exchange import Peering
+from dynomite_mp.replication.datacenters.origins import is_in_fill
 from dynomite_mp.replication.log import rebase
 from dynomite_mp.replication.log.admission import Admission
 from dynomite_mp.replication.log.batch import Answer, Batch, Unanswered
@@ -321,7 +322,7 @@ class Leader:
             bounds, losses = (entries.terms, entries.first, entries.last), (ballot.has_lost_writes, ballot.empty_at)
             log_info = LogInfo(self.term, *bounds, number, ballot.base, entries.known_after, *losses, entries.epoch_ids)
             self._env.bulk.cancel(member, (self._name, ENTRIES))
-            self._env.send(member, self._name, log_info)
+            self._env.send(member, self._name, log_info._replace(is_in_fill=is_in_fill(self._copy.origins)))
 
     def on_remote_replies(self, sender: str, shard: str, message: Replies) -> None:
         if self.exchange is not None:

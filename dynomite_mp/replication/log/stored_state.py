@@ -139,6 +139,9 @@ class Ballot:
     """The log of its keys before a topology change had lost writes, and no operator has taken note."""
     may_be_outdated: bool = False
     """The datastore may be older than the shard, and so have keys of other shards. A new record hides that."""
+    in_fill_at: Position = START
+    """Where its last sync began, if the shard then had only a part of another datacenter's keys. Entries say that too,
+    but a sync empties the log."""
 
     @property
     def reports_loss(self) -> bool:

@@ -5,7 +5,7 @@ import pytest
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import node_id_of, recovery_rows
-from tests.sim.log.damages import empty_datastore
+from tests.sim.log.damages import empty_datastore, new_disk
 from tests.sim.log.datacenters import settled
 from tests.sim.log.runs import FAULTS, ask, partition, started
 from tests.sim.log.scripts import stored
@@ -128,9 +128,26 @@ def emptied_without_its_source(racks, times):
     return world, source, restart, new
 
 
-@pytest.mark.parametrize(("racks", "times"), [(1, 1), (1, 2), (2, 1), (3, 1)])
+@pytest.mark.parametrize(("racks", "times"), [(1, 1), (1, 2), (2, 1), (3, 1), (3, 4)])
 def test_a_shard_that_loses_its_datastore_during_the_sync_serves_nothing_until_its_source_returns(racks, times):
     world, _, restart, _ = emptied_without_its_source(racks, times)
+    restart()
+    settled(world)
+    assert all(keys_of(one) == set(KEYS) for one in world.machines.values())
+
+
+def test_a_follower_with_an_empty_log_knows_that_the_sync_is_unfinished():
+    world, _, restart, new = emptied_without_its_source(3, 1)
+    follower = next(one for one in new if one.member not in (own.leader for own in one.node.replicas.values()))
+    for machine in new:
+        machine.kill()
+        machine.stop_store()
+    for machine in new:
+        (empty_datastore if machine is follower else new_disk)(None, machine)
+        machine.is_store_up = True
+        machine.start()
+    world.run(6)
+    assert all("nothing was executed" in ask(one, "GET", "k0").text for one in new)
     restart()
     settled(world)
     assert all(keys_of(one) == set(KEYS) for one in world.machines.values())
