@@ -42,7 +42,7 @@ from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits
 from dynomite_mp.replication.datacenters.fill_sources import FillSources, Sources
 from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import Slot, Sync, is_base, place_of, remote_origins, slot, sync_of
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -158,7 +158,7 @@ class CatchUp:
             self._round, self._interrupted = None, self._round
         told = (one.origins for one in self._statuses)
         self.forks = rollbacks.forks_in((self._copy.origins, *told), self.forks)
-        is_filling, self._left = self._needs_fill(sources), dict(self._departures())
+        is_filling, self._left = self._needs_fill(sources) or self._has_lost_source, dict(self._departures())
         if (spread := self.floors.spread()) and all(map(self.has_supplied, self._shippers.values())):
             self._left |= spread
         self._blocked, self._overtaking, self.coming = [], [], {}
@@ -175,7 +175,7 @@ class CatchUp:
         elif not is_filling:
             self._choose(sources)
         expects_source = self._is_undecided and (self._is_early or self.awaits_decision or self._fills.expects_keys)
-        self.is_filling = is_filling or self._awaits_pages() or expects_source
+        self.is_filling = is_filling or self._fills.awaits_pages(is_undecided=self._is_undecided) or expects_source
         self._has_served |= not self.is_filling
         self._tried = self._tried if self._blocked else set()
         if not self._blocked or CatchingUp.COPIES in (self.state, *(one.catching_up for one in sources.values())):
@@ -199,17 +199,15 @@ class CatchUp:
         return self._is_new and any(map(old_keys.is_deciding, self._statuses))
 
     def _needs_fill(self, sources: Sources) -> bool:
-        if self.holds_entries or not self._is_new:
-            return self.holds_entries
-        if not self._has_served:
-            return bool(sources)
+        if self.holds_entries or not (self._is_new and self._has_served):
+            return self.holds_entries or (self._is_new and bool(sources))
         is_known = covers({}, self._positions.floor(next(iter(self._shippers))))
         return is_known and any(remote_origins(status.origins) for status in sources.values())
 
-    def _awaits_pages(self) -> bool:
-        """Return whether to wait for a leader of release 0.3.0, which sends its keys to an empty shard unasked."""
-        statuses = (one.status for one in self._shippers.values() if one.status and one.status.first is None)
-        return any(self._is_undecided or sync_of(self._copy.origins, one.origin) is Sync.FILLS for one in statuses)
+    @property
+    def _has_lost_source(self) -> bool:
+        """Whether its full sync was interrupted before the first page, which would have stored that it is under way."""
+        return self._is_undecided and not self._has_begun_fill and self._fills.must_finish(self._interrupted)
 
     def _choose(self, sources: Sources) -> None:
         """Choose the sources. Those that block the shard come last, because a third datacenter may unblock it."""
@@ -334,8 +332,10 @@ class CatchUp:
                 self._start(Mode.REPLACES, [own for own in self._blocked if own.remote.datacenter == name])
 
     def new_origins(self) -> dict[int, int]:
-        """Return the origins of a notice, or those that end an unfinished full sync by an operator's order."""
+        """Return the origins of a notice, of an interrupted full sync, or of its end by an operator's order."""
         origins = self._copy.origins
+        if self._has_lost_source:
+            return {FILL: origins.get(FILL, 0) + 1, slot(Slot.COPIED): 1}
         gives_up, self._gives_up = self._gives_up and self._has_begun_fill and self._round is None, False
         if gives_up:
             self._interrupted = None

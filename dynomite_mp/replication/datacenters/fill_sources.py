@@ -15,8 +15,9 @@ from dynomite_mp.protocol.log.entries import START
 from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters import old_keys
 from dynomite_mp.replication.datacenters.copied_part import CopiedPart, floors_beyond, has_part_of_keys
+from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.marks import Seen
-from dynomite_mp.replication.datacenters.origins import Slot, slot
+from dynomite_mp.replication.datacenters.origins import Slot, Sync, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -91,6 +92,14 @@ class FillSources:
     def expects_keys(self) -> bool:
         """Whether some keys are at a shard that has no leader, or whose own full sync is unfinished."""
         return bool(self._awaited or self._unfinished)
+
+    def awaits_pages(self, *, is_undecided: bool) -> bool:
+        """Return whether to wait for a leader of release 0.3.0, which sends its keys to an empty shard unasked."""
+        statuses = (one.status for one in self._shippers if one.status and one.status.first is None)
+        return any(is_undecided or sync_of(self._copy.origins, one.origin) is Sync.FILLS for one in statuses)
+
+    def must_finish(self, interrupted: Round | None) -> bool:
+        return interrupted is not None and interrupted.mode is Mode.FILLS and not self._is_cache
 
     def best(self, *, needs_all: bool) -> list[Shipper]:
         """Return the sources of the most complete datacenter."""

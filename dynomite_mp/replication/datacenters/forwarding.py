@@ -192,13 +192,13 @@ class Forwarding:
     def can_fail_over(self) -> bool:
         return any(one.leader for one, _ in self._remote)
 
-    @property
-    def expects_keys_elsewhere(self) -> bool:
-        """Whether another datacenter that is running may have all keys of the shard."""
-        missing = {datacenter_of(one.shard.members[0]) for one, _ in self._remote if not self._may_serve(one.shard)}
-        return not missing.issuperset(self._env.remote)
+    def expects_keys_elsewhere(self, *, has_log: bool) -> bool:
+        """Return whether another datacenter that is running may have all keys of the shard. Without a log, this may be
+        the cluster's first start, so a silent datacenter does not count."""
+        shards = (one.shard for one, _ in self._remote if not self._may_serve(one.shard, counts_silent=has_log))
+        return not {datacenter_of(shard.members[0]) for shard in shards}.issuperset(self._env.remote)
 
-    def _may_serve(self, shard: Shard) -> bool:
+    def _may_serve(self, shard: Shard, *, counts_silent: bool) -> bool:
         """Return whether a shard may serve its keys. An unresponsive replica may have the keys, unless its node is
         known not to run."""
         peers = self._env.peers
@@ -206,7 +206,7 @@ class Forwarding:
         if any(known(RemoteStatus, one.remote).is_filling for one in heard.values() if one.remote):
             return False
         has_silent = not all(one in heard or peers.all[one].has_ended for one in shard.members)
-        return has_silent or any(one.position > START for one in heard.values())
+        return (has_silent and counts_silent) or any(one.position > START for one in heard.values())
 
     def keys_of(self, pending: Pending) -> list[bytes]:
         """Return the keys of a client's request; a request of the node itself has none."""

@@ -37,6 +37,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.protocol.log.slices import Strings, as_strings
 from dynomite_mp.protocol.log.unpacking import strings_in
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
+from dynomite_mp.replication.log.election import is_on_new_disk
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outbox import Outbox
 from dynomite_mp.replication.log.outboxes import Outboxes
@@ -286,11 +287,13 @@ class Coordinator:
         """Return whether it leads, and another datacenter must serve in its place."""
         if status.remote:
             return not known(RemoteStatus, status.remote).serves
-        if status.contents != Contents.LOST or status.role is not Role.ISOLATED_LEADER:
+        is_lost = status.contents == Contents.LOST
+        if status.role is not Role.ISOLATED_LEADER or not (is_lost or is_on_new_disk(status)):
             return False
         if member == self._unmerged_at or (member == self._stream.leader and self._stream.sent):
             return False  # no other datacenter has the writes that this node has sent it
-        return self._is_remote or (self.forwarding is not None and self.forwarding.expects_keys_elsewhere)
+        forwarding = self.forwarding
+        return self._is_remote or (forwarding is not None and forwarding.expects_keys_elsewhere(has_log=is_lost))
 
     def choose_leader(self) -> None:
         statuses, stream = self._statuses(), self._stream

@@ -126,6 +126,11 @@ def is_new(status: Status) -> bool:
     return not (status.log_id or status.remains or has_position)
 
 
+def is_on_new_disk(status: Status) -> bool:
+    """Return whether it has no keys apart from those that it has written as an isolated leader."""
+    return is_new(status) and not has_unlogged_keys(status)
+
+
 def has_unlogged_keys(status: Status) -> bool:
     """Return whether it has keys from before the log, which no leader has merged."""
     return status.contents == Contents.UNKNOWN or (status.has_prior_keys and status.contents < Contents.LOST)

@@ -58,6 +58,7 @@ from dynomite_mp.replication.log.election import (
     has_wrong_writes,
     highest_commit,
     is_new,
+    is_on_new_disk,
     isolated_leader,
     may_join,
     may_repeat_epoch,
@@ -783,6 +784,8 @@ class Replica(Jobs):
                 return False
             chosen = isolated_leader(self.shard, statuses, is_cache=self._env.limits.is_cache)
             if chosen and statuses[chosen].unmerged:  # clients must find the writes that it has answered
+                return False
+            if chosen and is_on_new_disk(statuses[me]) and statuses[chosen].position > START:
                 return False
         is_doubtful = role.is_elected and self.copy.expired_ms
         suppliers = self.source.suppliers = self._suppliers(statuses) if is_doubtful else None

@@ -168,6 +168,54 @@ def test_such_a_shard_serves_once_its_source_is_declared_lost():
     assert ask(new, "INCR", "n") == 1
 
 
+@pytest.mark.parametrize("racks", [1, 3])
+def test_a_shard_waits_if_its_source_fails_before_the_first_page(racks, caplog):
+    world = started(0, 1, remote=[(racks, 1)], delay_ms=40)
+    source, *new = world.machines.values()
+    write(source, "SET k0 v")
+    settled(world)
+    caplog.set_level("INFO")
+    caplog.clear()
+    for end in [FAULTS["new_machine"](world, one) for one in new]:
+        end()
+    assert world.run(5, lambda: "a catch-up from dc1 begins" in caplog.text)
+    restart = FAULTS["kill"](world, source)
+    world.run(6)
+    assert not any(map(keys_of, new))
+    assert all("nothing was executed" in ask(one, "GET", "k0").text for one in new)
+    assert any("is unfinished" in row.reason for one in new for row in recovery_rows(one.node))
+    restart()
+    settled(world)
+    assert all(keys_of(one) == {"k0"} for one in new)
+
+
+def with_one_new_machine(racks):
+    """Return the world, dc1's machine, the only one that runs in dc2, and what restarts a whole replica there."""
+    world = started(0, 1, remote=[(racks, 1)], delay_ms=10)
+    source, new, *others = world.machines.values()
+    write(source, "SET k0 v")
+    settled(world)
+    restarts = [FAULTS["kill"](world, one) for one in others]
+    FAULTS["new_machine"](world, new)()
+    world.run(4)
+    return world, source, new, restarts[0]
+
+
+@pytest.mark.parametrize("racks", [2, 3])
+def test_a_new_machine_without_a_majority_fails_over(racks):
+    _, source, new, _ = with_one_new_machine(racks)
+    assert ask(new, "GET", "k0") == b"v"
+    assert ask(new, "APPEND", "k0", "w") == 2 and stored(source, "k0") == b"vw"
+
+
+def test_a_new_machine_without_writes_yields_to_a_whole_replica():
+    world, source, new, restart = with_one_new_machine(3)
+    FAULTS["kill"](world, source)
+    restart()
+    world.run(4)
+    assert ask(new, "GET", "k0") == b"v"
+
+
 def with_one_lost_source(limits=None):
     """Return the world, a source shard that is copied, a dead one of which a part is copied, and the receiver."""
     world = started(0, 1, 2, limits or Limits(), remote=[(1, 1)], delay_ms=10)
