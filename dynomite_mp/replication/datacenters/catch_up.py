@@ -170,6 +170,7 @@ class CatchUp:
             self._blocked, sources = [] if whole or self._round else list(sources), whole
         is_empty = (self._is_undecided or self._has_begun_fill) and not self._is_outdated
         self._fills.reconsider(sources, is_empty=is_empty)
+        self._gives_up |= is_empty and self._fills.are_all_empty
         if is_filling and self._round is None and (best := self._fills.best(needs_all=self._is_early)):
             self._start(Mode.FILLS, best)
         elif not is_filling:

@@ -17,7 +17,7 @@ from dynomite_mp.replication.datacenters import old_keys
 from dynomite_mp.replication.datacenters.copied_part import CopiedPart, floors_beyond, has_part_of_keys
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.marks import Seen
-from dynomite_mp.replication.datacenters.origins import Slot, Sync, slot, sync_of
+from dynomite_mp.replication.datacenters.origins import Slot, Sync, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -92,6 +92,12 @@ class FillSources:
     def expects_keys(self) -> bool:
         """Whether some keys are at a shard that has no leader, or whose own full sync is unfinished."""
         return bool(self._awaited or self._unfinished)
+
+    @property
+    def are_all_empty(self) -> bool:
+        """Whether all shards wait to finish a full sync, and none has copied a key. They would wait for each other."""
+        own, others = self._copy.origins, (one.status and one.status.origins for one in self._shippers)
+        return all(one and has_part_of_keys(one) and not remote_origins(one) for one in (own, *others))
 
     def awaits_pages(self, *, is_undecided: bool) -> bool:
         """Return whether to wait for a leader of release 0.3.0, which sends its keys to an empty shard unasked."""

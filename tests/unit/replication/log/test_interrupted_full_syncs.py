@@ -189,6 +189,19 @@ def test_a_shard_waits_if_its_source_fails_before_the_first_page(racks, caplog):
     assert all(keys_of(one) == {"k0"} for one in new)
 
 
+@pytest.mark.parametrize("remote", [[(1, 1)], [(1, 2)], [(2, 1)], [(1, 1), (1, 1)], [(1, 3), (1, 2)]], ids=str)
+def test_no_datacenter_waits_if_all_datastores_restart_empty_at_once(remote):
+    world = started(0, 1, remote=remote, delay_ms=10)
+    machines = list(world.machines.values())
+    write(machines[0], "SET k0 v")
+    settled(world)
+    for machine in machines:
+        FAULTS["store_empty"](world, machine)()
+    world.run(6)
+    assert all(ask(one, "SET", key, "v") == b"OK" for one in machines for key in KEYS[:10])
+    settled(world)
+
+
 def with_one_new_machine(racks):
     """Return the world, dc1's machine, the only one that runs in dc2, and what restarts a whole replica there."""
     world = started(0, 1, remote=[(racks, 1)], delay_ms=10)
