@@ -81,11 +81,13 @@ class FillSources:
         return {slot(Slot.HELD, one.origin): one.sent for one in statuses if is_chosen or self._has_held_writes(one)}
 
     def reconsider(self, sources: Sources, *, is_empty: bool) -> None:
+        known = self._awaited  # their keys do not vanish with the node that has shown them
         self._sources, self._awaited, self._unfinished = sources, [], []
         if is_empty and not self._is_cache:
             is_replaced = any(self.has_followed(*source) for source in sources.items())
             others = [one for one in self._shippers if not self._is_given_up(one)]
-            self._awaited = [one for one in others if not one.status and (is_replaced or self._has_reachable_keys(one))]
+            leaderless = (one for one in others if not one.status)
+            self._awaited = [one for one in leaderless if is_replaced or one in known or self._has_reachable_keys(one)]
             self._unfinished = [one for one in others if one.status and self._holds_keys(one, one.status)]
 
     @property

@@ -11,7 +11,7 @@ Invariants:
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
@@ -27,8 +27,10 @@ from dynomite_mp.protocol.log.messages import (
     UNCONFIRMED,
     WRITE,
     RemoteStatus,
+    Status,
     known,
 )
+from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES
 from dynomite_mp.replication.datacenters.homes import RULE, STREAMS, Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
 from dynomite_mp.replication.log.environment import Environment
@@ -59,11 +61,19 @@ class Outgoing:
     is_ready: bool = False
 
 
+def _has_keys(heard: Mapping[str, Status]) -> bool:
+    return any(one.position > START for one in heard.values())
+
+
+def _is_filling(heard: Mapping[str, Status]) -> bool:
+    return any(known(RemoteStatus, one.remote).is_filling for one in heard.values() if one.remote)
+
+
 class Forwarding:
     """`local` coordinates the shard, and `remote` the shards of the other datacenters."""
 
     def __init__(self, env: Environment, local: Sender, remote: Sequence[Sender]) -> None:
-        self._env = env
+        self._env, self._began_ms = env, env.now_ms
         self._commands = env.host.commands
         self._local = local
         self._remote = [(one, env.host.keys_in(one.shard)) for one in remote if overlaps(local.shard, one.shard)]
@@ -193,20 +203,23 @@ class Forwarding:
         return any(one.leader for one, _ in self._remote)
 
     def expects_keys_elsewhere(self, *, has_log: bool) -> bool:
-        """Return whether another datacenter that is running may have all keys of the shard. Without a log, this may be
-        the cluster's first start, so a silent datacenter does not count."""
-        shards = (one.shard for one, _ in self._remote if not self._may_serve(one.shard, counts_silent=has_log))
-        return not {datacenter_of(shard.members[0]) for shard in shards}.issuperset(self._env.remote)
-
-    def _may_serve(self, shard: Shard, *, counts_silent: bool) -> bool:
-        """Return whether a shard may serve its keys. An unresponsive replica may have the keys, unless its node is
-        known not to run."""
-        peers = self._env.peers
-        heard = {one: status for one in shard.members if (status := peers.status_of(one, shard.name))}
-        if any(known(RemoteStatus, one.remote).is_filling for one in heard.values() if one.remote):
+        """Return whether another datacenter that is running may have keys of the shard. Without a log, this may be the
+        cluster's first start, so a silent datacenter counts only until it has had time to answer."""
+        heard = [(one.shard, self._heard_in(one.shard)) for one, _ in self._remote]
+        if any(_has_keys(own) and not _is_filling(own) for _, own in heard):
+            return True
+        if not has_log and self._env.now_ms > self._began_ms + MEET_SILENCES * self._env.limits.silence_ms:
             return False
-        has_silent = not all(one in heard or peers.all[one].has_ended for one in shard.members)
-        return (has_silent and counts_silent) or any(one.position > START for one in heard.values())
+        missing = {datacenter_of(shard.members[0]) for shard, own in heard if not self._may_serve(shard, own)}
+        return not missing.issuperset(self._env.remote)
+
+    def _heard_in(self, shard: Shard) -> dict[str, Status]:
+        return {one: status for one in shard.members if (status := self._env.peers.status_of(one, shard.name))}
+
+    def _may_serve(self, shard: Shard, heard: Mapping[str, Status]) -> bool:
+        """An unresponsive replica may have the keys, unless its node is known not to run."""
+        has_silent = not all(one in heard or self._env.peers.all[one].has_ended for one in shard.members)
+        return has_silent and not _is_filling(heard)
 
     def keys_of(self, pending: Pending) -> list[bytes]:
         """Return the keys of a client's request; a request of the node itself has none."""

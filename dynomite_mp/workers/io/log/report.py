@@ -77,7 +77,8 @@ def recovery_rows(node: LogNode) -> tuple[RecoveryRow, ...]:
         if exchange and exchange.catch_up.state and not remote:
             rows.append(RecoveryRow(name, CATCHING_UP, reason=exchange.catch_up.source, is_remote=True))
         if stuck and not stuck.choices:
-            rows.append(RecoveryRow(name, WAITING, tuple(map(node_id_of, stuck.waits_for)), stuck.reason))
+            nodes = tuple(map(node_id_of, stuck.waits_for))
+            rows.append(RecoveryRow(name, WAITING, nodes, stuck.reason, is_remote=bool(remote)))
         if ballot.decision.lost:
             rows.append(RecoveryRow(name, DECLARED, tuple(map(node_id_of, ballot.decision.lost))))
         if ballot.reports_loss:

@@ -221,6 +221,46 @@ def test_a_new_machine_without_a_majority_fails_over(racks):
     assert ask(new, "APPEND", "k0", "w") == 2 and stored(source, "k0") == b"vw"
 
 
+def test_a_new_machine_takes_no_write_before_the_other_datacenter_can_answer():
+    world, source, new, _ = with_one_new_machine(2)
+    heal = partition(world, [source.member])
+    FAULTS["new_machine"](world, new)()
+    world.at(800_000, heal)
+    world.run(0.6)
+    assert ask(new, "APPEND", "k0", "w") == 2
+
+
+def test_a_new_machine_fails_over_to_a_datacenter_with_one_dead_node():
+    world = started(0, 1, 2, remote=[(2, 1)], delay_ms=10)
+    source, dead, new, other = world.machines.values()
+    write(source, *(f"SET {key} v" for key in KEYS[:20]))
+    settled(world)
+    dead.kill()
+    other.kill()
+    FAULTS["new_machine"](world, new)()
+    world.run(4)
+    assert ask(new, "GET", min(keys_of(source))) == b"v"
+    assert "nothing was executed" in ask(new, "GET", min(keys_of(dead))).text
+
+
+def test_an_empty_shard_still_waits_after_the_last_replica_with_its_keys_has_restarted():
+    world = started(0, 3, remote=[(1, 1)], delay_ms=10)
+    survivor, *dead, new = world.machines.values()
+    write(survivor, "SET k0 v")
+    settled(world)
+    for machine in dead:
+        machine.kill()
+    FAULTS["new_machine"](world, new)()
+    world.run(4)
+    restart = FAULTS["kill"](world, survivor)
+    world.run(4)
+    assert "nothing was executed" in ask(new, "GET", "k0").text
+    restart()
+    world.run(4)
+    assert ask(new, "GET", "k0") == b"v"
+    assert any(row.is_remote and "have no majority" in row.reason for row in recovery_rows(new.node))
+
+
 def test_a_new_machine_without_writes_yields_to_a_whole_replica():
     world, source, new, restart = with_one_new_machine(3)
     FAULTS["kill"](world, source)
