@@ -14,8 +14,9 @@ from dynomite_mp.protocol.log.entries import (
     Entry,
     Write,
     entry_of,
+    unpack,
 )
-from dynomite_mp.replication.datacenters.marks import Marks
+from dynomite_mp.replication.datacenters.marks import VALUE_KEY, VALUE_MARKS, Marks
 from dynomite_mp.replication.datacenters.write_times import AHEAD, timed_operations, wall_time
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -29,7 +30,8 @@ class LaterKeys:
     """`fork`: the flush is an isolated leader's, which had the entries up to that one. None: another datacenter's.
     `step`: see EntryClock.unseen_step. Only the wall clock since that entry can then be compared with the flush.
 
-    A copied value has an unknown age, so it keeps no key. In a cache, a miss is better than a flushed value.
+    Only the marks of a copied value show its age. Without them it keeps no key, because a miss is better than a flushed
+    value.
     """
 
     def __init__(
@@ -71,20 +73,33 @@ class LaterKeys:
         if self._step:
             return self._log.number_of(row.replaced_seq) >= self._step and row.replaced_us >= self.timestamp
         if self._is_remote:
-            is_later = any(one.overwritten >= self.timestamp for one in Marks.unpacked(row.marks).writes.values())
+            is_later = self._has_later_mark(row.marks)
             if not is_later or self.timestamp > self._env.wall_us():
                 return is_later
         return row.replaced_after(self._fork) >= self.timestamp
 
+    def _has_later_mark(self, marks: bytes) -> bool:
+        return any(one.overwritten >= self.timestamp for one in Marks.unpacked(marks).writes.values())
+
+    def _note_copied(self, reply: bytes) -> None:
+        """Keep a value that a catch-up has taken, if its source keeps it too. Marks have only the clocks of entries."""
+        fields = unpack(reply)
+        if self._is_remote and not self._step and fields[VALUE_MARKS:] and self._has_later_mark(fields[VALUE_MARKS]):
+            self._keys.add(fields[VALUE_KEY])
+
     def _note(self, entry: Entry) -> None:
-        for (_, _, timestamp, _, writes, source), time, _ in timed_operations(entry):
+        for (_, _, timestamp, reply, writes, source), time, _ in timed_operations(entry):
+            if source == FROM_REMOTE_VALUE:
+                if reply and writes:
+                    self._note_copied(reply)
+                continue
             when = time if self._is_remote else wall_time(entry, timestamp, source)
             if self._step:
                 when = time - entry.seen.get(AHEAD, 0) if self._log.number_of(entry.seq) >= self._step else 0
             is_late = source != FROM_REMOTE and when < self.timestamp <= entry.clock
             note = self._keys.update if when >= self.timestamp else self._keys.difference_update
             note_late = self._late.update if is_late else self._late.difference_update
-            for write in writes if source != FROM_REMOTE_VALUE else ():
+            for write in writes:
                 if write[KIND] != CHECKPOINT and self._rules.is_whole(write):
                     note(write[KEYS])
                     note_late(write[KEYS])
