@@ -16,7 +16,7 @@ from tests.kit.operations import DATA_ERRORS, RELEASE, Error, Words
 OK = b"OK"
 WRONG_TYPE, NOT_AN_INTEGER = map(Error, DATA_ERRORS)
 INTEGER = re.compile(rb"0|-?[1-9]\d*")
-READS = frozenset({b"GET", b"EXISTS", b"LRANGE", b"LLEN", b"HGET", b"HGETALL"})
+READS = frozenset({b"GET", b"MGET", b"EXISTS", b"LRANGE", b"LLEN", b"HGET", b"HGETALL"})
 
 
 class Entry(NamedTuple):

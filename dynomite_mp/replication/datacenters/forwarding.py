@@ -11,17 +11,18 @@ Invariants:
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
 from dynomite_mp.datastore.client_commands import ReadParts
-from dynomite_mp.protocol.log.entries import START, unpack
+from dynomite_mp.protocol.log.entries import KEYS, START, unpack
 from dynomite_mp.protocol.log.messages import (
     AT_ANY,
     AT_EVERY_DATACENTER,
     AWAIT,
+    BLIND,
     MOVED,
     READ,
     UNCONFIRMED,
@@ -31,6 +32,7 @@ from dynomite_mp.protocol.log.messages import (
     known,
 )
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES
+from dynomite_mp.replication.datacenters.empty_leader import LocalKeys
 from dynomite_mp.replication.datacenters.homes import RULE, STREAMS, Homes, moves_in
 from dynomite_mp.replication.datacenters.origins import overlaps
 from dynomite_mp.replication.log.environment import Environment
@@ -84,6 +86,7 @@ class Forwarding:
         self._failed_over_to: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
         self._awaits = 0
         self._outgoing: dict[bytes, deque[Outgoing]] = {}  # by key
+        self.has_empty_leader, self.local_keys = False, LocalKeys()
         self.has_failed_over = False
         """The shard's leader may be missing writes that another datacenter has taken from this node."""
 
@@ -96,7 +99,8 @@ class Forwarding:
 
     def stays_local(self, command: bytes, level: int) -> bool:
         """Return whether a request goes to this datacenter's leader, even if it travels as a write."""
-        return bool(self._local.leader) and not (self.has_failed_over or self.takes_any([command], level))
+        may_leave = self.has_failed_over or self.has_empty_leader or self.takes_any([command], level)
+        return bool(self._local.leader) and not may_leave
 
     def has_own_route(self, command: bytes, level: int) -> bool:
         """Return whether a write runs in another datacenter than a DEL of its key would."""
@@ -228,6 +232,24 @@ class Forwarding:
         commands = pending.payload if len(pending.askers) > 1 else [pending.payload]
         return [key for command in commands for key in self._commands.keys_of(command)]
 
+    def note_local(self, requests: Iterable[Pending]) -> None:
+        """Record the writes that an empty leader gets."""
+        for pending in requests:
+            if pending.kind == BLIND:
+                self.local_keys.add(key for write in pending.payload for key in write[KEYS])
+            elif pending.kind == WRITE:
+                self.local_keys.add(self.keys_of(pending))
+
+    def divide(self, pending: Pending) -> bool:
+        """Give a request to the empty leader or to another datacenter. Return False if neither has all its keys."""
+        keys, is_local = self.keys_of(pending), self.local_keys.has
+        if all(map(is_local, keys)):
+            self._local.enqueue(pending)
+            return True
+        if any(map(is_local, keys)):
+            return pending.kind == READ and self._read_in_parts(pending, (self._local, is_local))
+        return self.fail_over(pending, keys, True)
+
     def fail_over(self, pending: Pending, keys: Sequence[bytes], has_no_data: bool) -> bool:
         """Offer a request that has no leader here to another datacenter, and return whether one has taken it."""
         if pending.then is not None or pending.kind not in (READ, WRITE):
@@ -245,9 +267,9 @@ class Forwarding:
                 return True
         return pending.kind == READ and self._read_in_parts(pending)
 
-    def _read_in_parts(self, pending: Pending) -> bool:
+    def _read_in_parts(self, pending: Pending, *first: tuple[Sender, Callable[[bytes], bool]]) -> bool:
         """Fail over a read whose keys are in several shards there. The data path splits writes in advance."""
-        led = [(one, owns) for one, owns in self._remote if one.leader]
+        led = [*first, *((one, owns) for one, owns in self._remote if one.leader)]
         reads: list[ReadParts] = []
         for command in pending.payload if len(pending.askers) > 1 else [pending.payload]:
             keys = self._commands.keys_of(command)

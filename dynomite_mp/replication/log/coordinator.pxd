@@ -21,17 +21,17 @@ cdef class Coordinator:
     cdef public object shard, forwarding, last_written, in_sync, given_up
     cdef object _host, _after, _statuses, _commands, _status, _since, _term, _leaderless_ms, _unmerged_at
     cdef object _last_leader
-    cdef bint _is_remote, _is_sole_elsewhere, _is_filling
+    cdef bint _is_remote, _is_sole_elsewhere, _is_filling, _has_empty_leader, _misses_keys
 
     cpdef bint can_send(self) except -1
     cdef bint _is_held(self) except -1
     cpdef submit_all(self, list askers, Strings commands, bint is_write, int level, protocol)
 
-    @cython.locals(start=Py_ssize_t, end=Py_ssize_t, joined_end=Py_ssize_t, pending=Pending)
+    @cython.locals(start=Py_ssize_t, end=Py_ssize_t, joined_end=Py_ssize_t, may_join=cython.bint, pending=Pending)
     cdef _queue(self, list askers, Strings commands, int kind, int level, protocol)
     cdef Py_ssize_t _take_blind(self, list askers, Strings commands) except -1
 
-    @cython.locals(pending=Pending)
+    @cython.locals(may_fail_back=cython.bint, pending=Pending)
     cpdef flush(self)
     cdef _reply_all(self, Pending pending, reply)
 

@@ -11,7 +11,7 @@ Invariants:
 - a write whose effect depends on the data does not run on both sides of a partition. The merge keeps only one effect,
   and the client may have got the reply of the other;
 - an isolated leader without a position gets no request while another datacenter may have the keys. It would ignore
-  those keys, and its writes would keep a full sync from replacing its own;
+  those keys, and its writes would keep a full sync from replacing its own. See empty_leader.py for the exception;
 - no request fails over to another datacenter ahead of a write of its key that is in the outbox or in flight, and no
   write ahead of such a read.
 """
@@ -36,8 +36,8 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.protocol.log.slices import Strings, as_strings
 from dynomite_mp.protocol.log.unpacking import strings_in
+from dynomite_mp.replication.datacenters.empty_leader import is_empty_leader
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
-from dynomite_mp.replication.log.election import is_on_new_disk
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outbox import Outbox
 from dynomite_mp.replication.log.outboxes import Outboxes
@@ -76,6 +76,7 @@ class Coordinator:
         self.last_written: Sequence[int] = ()
         """Of another datacenter's shard: the position in its log that includes every write that it has answered."""
         self._is_filling = False
+        self._has_empty_leader = self._misses_keys = False  # the second: another datacenter may have that one's keys
         self._statuses = statuses
         patience_ms = 2 * env.limits.silence_ms if self._is_remote else 0
         self._stream = Stream(env, shard.name, env.host.nonce(), self._done, patience_ms)
@@ -115,7 +116,7 @@ class Coordinator:
 
     def _is_held(self) -> bool:
         """Return whether requests wait, because the shard is about to fail over or is failing back."""
-        if self.forwarding is None or self._status is None:
+        if self.forwarding is None or self._status is None or self._misses_keys:
             return False
         return self.forwarding.has_failed_over or (len(self.shard.members) == 1 and not self._status.can_lead)
 
@@ -143,7 +144,8 @@ class Coordinator:
         """Queue commands for the leader. After a write that is not blind, no later one is."""
         start = joined_end = self._take_blind(askers, commands) if kind == WRITE and level == AT_ANY else 0
         while start < len(askers):
-            if start >= joined_end and self._status is not None and not 0 < self._env.transaction_bytes < RUN_BYTES:
+            may_join = self._status is not None and not self._misses_keys
+            if start >= joined_end and may_join and not 0 < self._env.transaction_bytes < RUN_BYTES:
                 joined_end = start + self._commands.joining(commands, start)
             pending = self._open if start < joined_end else None
             if pending is None or pending.kind != kind or pending.level != level or pending.protocol != protocol:
@@ -175,7 +177,7 @@ class Coordinator:
         count = 0
         while count < len(askers) and commands.number(count) >= 0:
             count += 1
-        if not count or self._stream.unsent:
+        if not count or self._stream.unsent or self._misses_keys:
             return 0
         if self.outbox.run is None:
             is_open = self._status is not None and not (self._status.is_full or self.outbox.earlier)
@@ -186,7 +188,8 @@ class Coordinator:
     def flush(self) -> None:
         """Send the requests of this turn."""
         stream, outbox = self._stream, self.outbox
-        if self.forwarding is not None and self.forwarding.has_failed_over and self._status is not None:
+        may_fail_back = self._status is not None and not self._misses_keys
+        if self.forwarding is not None and self.forwarding.has_failed_over and may_fail_back:
             for pending in self.forwarding.fail_back():
                 stream.take(pending)
                 stream.is_due = True
@@ -194,6 +197,8 @@ class Coordinator:
             return
         self._open, fresh = None, outbox.log()
         outbox.send_earlier()
+        if self._has_empty_leader:
+            self._divide(fresh)
         while self._status is not None and self.can_send():
             pending = stream.unsent.popleft()
             if pending.level == AT_ANY or _can_commit(self._status, pending.level):
@@ -207,6 +212,18 @@ class Coordinator:
             if self.forwarding is not None:
                 self._fail_over(self.forwarding)
             self._refuse_if_hopeless()
+
+    def _divide(self, blind: Sequence[Pending]) -> None:
+        """Leave only those requests to an empty leader that it can answer."""
+        forwarding, unsent = self.forwarding, self._stream.unsent
+        assert forwarding is not None
+        forwarding.note_local(blind)
+        if not self._misses_keys:
+            forwarding.note_local(unsent)
+            return
+        for pending in [unsent.popleft() for _ in range(len(unsent))]:
+            if not forwarding.divide(pending):
+                self._refuse(pending)
 
     def _fail_over(self, forwarding: Forwarding) -> None:
         unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
@@ -287,13 +304,26 @@ class Coordinator:
         """Return whether it leads, and another datacenter must serve in its place."""
         if status.remote:
             return not known(RemoteStatus, status.remote).serves
-        is_lost = status.contents == Contents.LOST
-        if status.role is not Role.ISOLATED_LEADER or not (is_lost or is_on_new_disk(status)):
+        if not is_empty_leader(status):
             return False
         if member == self._unmerged_at or (member == self._stream.leader and self._stream.sent):
             return False  # no other datacenter has the writes that this node has sent it
+        return self._is_remote or self._has_keys_elsewhere(status)
+
+    def _has_keys_elsewhere(self, leader: Status) -> bool:
         forwarding = self.forwarding
-        return self._is_remote or (forwarding is not None and forwarding.expects_keys_elsewhere(has_log=is_lost))
+        return forwarding is not None and forwarding.expects_keys_elsewhere(has_log=leader.contents == Contents.LOST)
+
+    def _note_empty_leader(self, leader: Status | None) -> None:
+        if (forwarding := self.forwarding) is None:
+            return
+        is_empty = leader is not None and is_empty_leader(leader)
+        if is_empty and not self._has_empty_leader:
+            forwarding.note_local([*self.outbox.runs(), *self._stream.sent.values()])
+        elif leader is not None and not is_empty:
+            forwarding.local_keys.clear()
+        self._has_empty_leader = forwarding.has_empty_leader = is_empty
+        self._misses_keys = leader is not None and is_empty and self._has_keys_elsewhere(leader)
 
     def choose_leader(self) -> None:
         statuses, stream = self._statuses(), self._stream
@@ -308,6 +338,7 @@ class Coordinator:
             leader = ""  # until that replica has handed over, the leader is missing writes of this node's clients
         log_id = self._status.log_id if self._status else None
         self._status = status = taking.get(leader)
+        self._note_empty_leader(status)
         if status is None:
             self._set_in_sync(() if filling else self.in_sync)
             stream.set_leader("", 0)
@@ -348,7 +379,7 @@ class Coordinator:
                 self._give_up(pending)
 
     def _set_in_sync(self, members: Sequence[str]) -> None:
-        if self.forwarding is not None and self.forwarding.has_failed_over:
+        if self.forwarding is not None and (self.forwarding.has_failed_over or self._misses_keys):
             members = ()
         if members != self.in_sync and not self._is_remote:
             self.in_sync = members

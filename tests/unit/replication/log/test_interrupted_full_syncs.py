@@ -230,6 +230,27 @@ def test_a_new_machine_takes_no_write_before_the_other_datacenter_can_answer():
     assert ask(new, "APPEND", "k0", "w") == 2
 
 
+@pytest.mark.parametrize("first_write", [("SET", "own", "1"), ("INCR", "own")], ids=str)
+def test_a_new_machine_that_has_written_alone_fails_over_for_all_other_keys(first_write):
+    world = started(0, 1, remote=[(2, 1)], delay_ms=10)
+    source, new, other = world.machines.values()
+    write(source, "SET k0 v", "SET k1 v")
+    settled(world)
+    restart, heal = FAULTS["kill"](world, other), partition(world, [source.member])
+    FAULTS["new_machine"](world, new)()
+    world.run(4)
+    assert ask(new, *first_write) in (b"OK", 1) and ask(new, "GET", "k0") is None
+    heal()
+    world.run(2)
+    assert ask(new, "GET", "k0") == b"v" and ask(new, "APPEND", "k0", "w") == 2 and ask(new, "INCR", "own") == 2
+    assert ask(new, "SET", "k1", "new") == b"OK" and stored(source, "k1") == b"new"
+    assert ask(new, "MGET", "k0", "own", "k1") == [b"vw", b"2", b"new"]
+    assert "nothing was executed" in ask(new, "MSETNX", "own", "0", "k2", "0").text
+    restart()
+    settled(world)
+    assert [stored(source, key) for key in ("k0", "k1", "own", "k2")] == [b"vw", b"new", b"2", None]
+
+
 def test_a_new_machine_fails_over_to_a_datacenter_with_one_dead_node():
     world = started(0, 1, 2, remote=[(2, 1)], delay_ms=10)
     source, dead, new, other = world.machines.values()
