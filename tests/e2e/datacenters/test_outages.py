@@ -7,6 +7,7 @@ import pytest
 from tests.kit import damage, releases
 from tests.kit.admin_port import get
 from tests.kit.cluster import contents, is_normal, many, running_cluster
+from tests.kit.faults import both_ways, running_stage
 from tests.kit.nodes import wait_for
 from tests.kit.scenarios.outage import partitioned
 
@@ -82,6 +83,29 @@ def test_a_datacenter_that_is_emptied_during_its_fill_is_not_ready_while_its_sou
         source.start()
         wait_for(lambda: get(new, "/health/ready")[0] == 200, PATIENCE_S)
         assert new.call("EXISTS", "part:0", "part:2999") == 2
+
+
+def test_a_new_machine_that_has_written_alone_fails_over_for_all_other_keys():
+    with running_stage({"dc1": {"r1": "o"}, "dc2": {"r1": "o", "r2": "o"}}, **SETTINGS) as stage:
+        if not stage.cuts.is_usable:
+            pytest.skip("nftables cannot be used")
+        source, new, other = stage.cluster.nodes
+        write(source, "SET a v", "SET b v")
+        wait_for(lambda: len(contents(other)) == 2, PATIENCE_S)
+        for node in (new, other):
+            node.stop()
+        damage.lose_disk(new)
+        stage.cuts.cut(both_ways([source], [new]))
+        new.start()
+        wait_for(lambda: new.call("SET", "own", "1") == b"OK", PATIENCE_S)
+        stage.cuts.heal()
+        wait_for(lambda: new.call("GET", "a") == b"v", PATIENCE_S)
+        texts = "INCR own", "APPEND a w", "GET own", "GET a", "SET b new", "MGET a own b", "EXISTS own b", "INCR own"
+        with new.connect(30) as client:
+            replies = many(client, [tuple(text.encode().split()) for text in texts])
+        assert replies == [2, 2, b"2", b"vw", b"OK", [b"vw", b"2", b"new"], 2, 3]
+        other.start()
+        wait_held(stage.cluster.nodes, "", {"a": b"vw", "b": b"new", "own": b"3"})
 
 
 def test_writes_without_a_conflict_survive_an_overflow_of_both_logs(cluster):
