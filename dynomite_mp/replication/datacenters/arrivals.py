@@ -364,8 +364,6 @@ class Arrivals:
                 self._want(entry, key, *request)
         if unnamed or (marks and marks.unseen_value(known) > entry.clock):
             return []
-        if marks:
-            marks.contains = seen
         if _has_later(entry, window):
             return []
         wins = window.skipped == {entry.origin: entry.number}  # it is the result of the latest write; see results.py
@@ -379,6 +377,8 @@ class Arrivals:
             return []
         self._values[key], self._merger.expected[key] = False, None
         self._missing.remove((key,))
+        if marks:  # not before: the key's own value may be sent, and must claim no write of an ignored one
+            marks.contains = seen
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]

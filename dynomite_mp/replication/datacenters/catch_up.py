@@ -482,7 +482,7 @@ class CatchUp:
             self._searched |= {own.search} if own.search else set()
             page = page._replace(result=own.result(positions, self._copy.origins))
         origins |= own.bases(positions, is_first=is_first, is_last=is_last)
-        deferrals = own.deferrals_of(page, positions, self._shippers, self.orphaned)
+        deferrals = own.deferrals_of(page, positions, self._shippers, self.orphaned, self._copy.origins.get(NOTICE, 0))
         return page._replace(is_last=is_last, sent=None if page.has_history else own.sent, deferrals=deferrals)
 
     def finish(self) -> None:

@@ -4,7 +4,8 @@ Only a shard whose log still has its side's writes of a key can repeat them on t
 shard merged that key first, the later value would win, and one side's increments would be lost. So a receiver that
 cannot repeat its side's writes skips the key in these cases:
 
-    the source can repeat its side's writes
+    the source will get those writes as entries
+    the source can repeat its side's writes, and will copy the key
     the receiver has no new write of the key, and the source will copy it from the datacenters that have one
     the source cannot repeat only writes of third datacenters, from which the receiver will copy the key
 
@@ -12,19 +13,22 @@ Its catch-up then claims nothing, like an interrupted one, and a later catch-up 
 skips a key if neither side knows whether it has written that key. The source then blocks the shard; see floors.py.
 
 Invariants, so that every deferral ends:
-- a shard waits only for a catch-up, and never for entries, which may in turn wait for its own catch-up;
+- a shard waits for the source's entries or notices only while the source needs no catch-up. An entry may wait for a
+  catch-up, which may in turn wait for this shard;
 - a writer waits for another writer only if that one can repeat more of the key's writes;
 - after a deferral, the other sources come first, because one of them may wait for this shard.
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import reduce
 
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteValues
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import is_base, place_of
+from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.window import KeyWindow
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 
 
 class Deferrals:
@@ -42,9 +46,11 @@ class Deferrals:
         self._from_receiver: set[int] = set()  # the origins whose writes the source will copy from this shard,
         self._from_others: set[int] = set()  # or from third datacenters
         self._to_come: set[int] = set()  # those of third datacenters from which this shard will copy
+        self._by_log: Seen = {}  # the writes that the source will get as entries
+        self._will_fetch = False  # the source will fetch this shard's changed keys
 
-    def note_page(self, place: int, values: RemoteValues, mine: Seen, *, is_full: bool) -> None:
-        """Call this before a page of that source is merged."""
+    def note_page(self, place: int, values: RemoteValues, mine: Seen, notice: int, *, is_full: bool) -> None:
+        """Call this before a page of that source is merged. `notice`: the shard's Slot.NOTICE."""
         positions, seen, self._mine, self._floor = self._positions, values.seen, mine, values.floor
         self._is_full = is_full
         statuses = {at: one.status for at, one in self._shippers.items() if one.status and one.status.supplies}
@@ -58,6 +64,18 @@ class Deferrals:
             self._from_receiver.discard(positions.origin)
         if any(one.catching_up == CatchingUp.WAITS for one in statuses.values()) or place not in statuses:
             self._to_come = self._from_others = self._from_receiver = set()
+            self._by_log, self._will_fetch = {}, False
+            return
+        self._will_fetch = any(mine[one] > seen.get(one, 0) for one in self._from_receiver)
+        held = reduce(joined, vectors, mine)
+        gone = self._orphaned({one: last for one, last in held.items() if one != positions.origin})
+        shared = {one: last for one, last in gone.items() if place_of(one) in positions.sharing[place]}
+        if self._will_fetch or self._from_others or not covers(seen, shared):
+            self._by_log = {}
+            return
+        sent = {one.status.origin: one.status.sent for one in self._shippers.values() if one.status}
+        self._by_log = {one: sent.get(one, UNLIMITED) for one in mine if one not in gone}
+        self._will_fetch = statuses[place].origins.get(slot(Slot.NOTICE, positions.origin), 0) < notice
 
     def defers(self, key: bytes, theirs: Marks, ours: Marks, window: KeyWindow) -> bool:
         """Return whether to skip a key of which the later value would win. `theirs` and `ours`: after `judge`."""
@@ -68,12 +86,16 @@ class Deferrals:
         if missing and new and is_unknown and self._is_full:
             self.unnamed, self.has_any = (joined(self.unnamed[0], missing), joined(self.unnamed[1], new)), True
             return True
-        held = {one: last for one, last in missing.items() if one not in self._from_others}
-        if not (missing and new) or not (held.keys() <= self._from_receiver and covers(self._mine, held)):
+        if not (missing and new):
             return False
+        held = {one: last for one, last in missing.items() if one not in self._from_others}
         is_theirs_repeatable = _only_modify(their_marks, our_marks)
         unlogged = {one for one in new if not theirs.gap or theirs.gap.earlier.get(one, 0) > mine.get(one, 0)}
-        if (unlogged and unlogged <= self._to_come) or not (held or self._has_written(ours, window)):
+        if any(mark.number <= self._by_log.get(one, 0) for one, mark in ours.known_beyond(seen).items()):
+            defers = is_theirs_repeatable or _only_modify(our_marks, their_marks)
+        elif not (held.keys() <= self._from_receiver and (self._will_fetch or not held)):
+            defers = False
+        elif (unlogged and unlogged <= self._to_come) or not (held or self._has_written(ours, window)):
             defers = is_theirs_repeatable or _only_modify(our_marks, their_marks)
         elif is_theirs_repeatable and theirs.gap and covers(mine, joined(self._floor, theirs.gap.earlier)):
             has_lost_more = covers(joined(self._positions.dropped(), marked), theirs.gap.earlier)

@@ -123,6 +123,12 @@ class Marks:
         if self.gap:
             self.gap = self.gap._replace(earlier=joined(self.gap.earlier, copied.only_copied))
 
+    def note_earlier_copy(self, earlier: "Marks") -> None:
+        """Add the writes of a value that was copied before this one. The log still does not have those."""
+        if self.unlogged is not None:
+            self.unlogged = joined(self.unlogged, earlier.only_copied)
+        self.join(Marks(earlier.writes))
+
     @property
     def only_copied(self) -> Seen:
         return {origin: mark.number for origin, mark in self.writes.items()} if self.unlogged is None else self.unlogged

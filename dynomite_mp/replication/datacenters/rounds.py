@@ -151,11 +151,12 @@ class Round:
             log.info("shard %s: the catch-up from %s is complete", name, self.ended.remote.datacenter)
 
     def deferrals_of(
-        self, page: Page, positions: Positions, shippers: Mapping[int, Shipper], orphaned: Callable[[Seen], Seen]
-    ) -> Deferrals | None:
+        self, page: Page, positions: Positions, shippers: Mapping[int, Shipper], orphaned: Callable[[Seen], Seen],
+        notice: int,
+    ) -> Deferrals | None:  # fmt: skip
         if self.mode is Mode.MERGES and not self.search:
             self.deferrals = self.deferrals or Deferrals(positions, shippers, orphaned)
-            self.deferrals.note_page(page.place, page.values, page.mine, is_full=self.is_full)
+            self.deferrals.note_page(page.place, page.values, page.mine, notice, is_full=self.is_full)
         return self.deferrals
 
     def split(self, fitting: Callable[[Iterable[bytes]], int]) -> None:

@@ -348,7 +348,9 @@ cdef class Window:
     cdef KeyWindow note_copied(self, Item item, reply):
         item.is_write = False
         cdef KeyWindow window = self.add(item)
-        window.marks = Marks.unpacked(unpack(reply)[VALUE_MARKS])
+        earlier, window.marks = window.marks, Marks.unpacked(unpack(reply)[VALUE_MARKS])
+        if earlier is not None:     # the window may not have had that value when this one was taken
+            window.marks.note_earlier_copy(earlier)
         window.contains, window.wanted = window.marks.contains, 0
         window.was_needed, window.skipped = False, None
         self.has_marks = True

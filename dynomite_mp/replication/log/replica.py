@@ -722,7 +722,9 @@ class Replica(Jobs):
             one and one.role is Role.LEADER and copy.ballot.log_id and one.log_id not in (0, copy.ballot.log_id)
             for one in statuses
         )
-        other_id = max((one.log_id for one in statuses if one and one.logged > START), default=0)
+        # With one datacenter, its keys may be the last copies of those that a whole replica has begun without.
+        begun = (one for one in statuses if one and (one.logged > START or (self._env.remote and one.position > START)))
+        other_id = max((one.log_id for one in begun), default=0)
         if other_id not in (0, copy.ballot.log_id) and self._has_only_prepared_id:
             copy.promise(log_id=other_id)
             self._tasks.append(copy.save())

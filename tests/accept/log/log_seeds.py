@@ -22,6 +22,7 @@ from tests.sim.log import (
     outages,
     overflows,
     power_cuts,
+    rolling_partitions,
     single_writers,
     wrong_clocks,
 )
@@ -60,6 +61,7 @@ WIDE = {
     "outages": outages.problems_of,
     "overflows": overflows.problems_of,
     "power_cuts": power_cuts.problems_of,
+    "rolling_partitions": rolling_partitions.problems_of,
     "wrong_clocks": wrong_clocks.problems_of,
 }
 PARTS = [*PLANS, *WIDE, "mutants"]

@@ -36,6 +36,7 @@ SEEDS = {
     "a leader with unmerged writes loses its log, and starts it anew before its origin has begun": 530,
     "new disks take writes with a time from before the switch": 4215,
     "a receiver restarts between the first two parts of a frame": 4742,
+    "a restored replica has the prepared id of a log that a whole replica has begun under another": 1732,
 }
 
 
