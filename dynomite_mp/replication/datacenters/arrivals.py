@@ -6,7 +6,7 @@ with the latest of those writes is asked for its whole value:
 
     a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
-    a write builds on a key that is missing here      WANTED as needed, to its sender
+    a write builds on a key that is missing here      WANTED, to its sender; as needed unless the entry is early
     a write is dropped, because its key has expired   WANTED, to its sender; as needed if no write is concurrent
     a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
     a copied value may already have a write           WANTED as needed, to its sender
@@ -420,8 +420,10 @@ class Arrivals:
             self._want(entry, key, sender, False)
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
         for key, has_existed in self._merger.expected.items():
-            if (has_existed and key in absent) or self._merger.has_no_deadline(key, key in absent):
+            if self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
+            elif has_existed and key in absent:
+                self._want(entry, key, sender, not self._merger.may_precede_creation(key), WHOLE)
             elif has_existed is False and key in executed.present and self._merger.awaits_value(entry, key):
                 self._want(entry, key, sender, False)  # it may exist only because its deadline was lost with a field
             elif has_existed is False and key in executed.present and not self._is_filling:

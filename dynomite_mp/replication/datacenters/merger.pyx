@@ -60,6 +60,7 @@ cdef class Merger:
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
     cdef dict dated                 # of those, the last one that has created its key or changed its expiry
     cdef dict deadlines             # the earliest that this transaction gives each key
+    cdef dict early                 # the sender's deadline of each expected key whose first write is of an early entry
     cdef Py_ssize_t reads
 
     def __init__(self, Window window not None, datastore, missing, own, now_ms, note_conflict):
@@ -67,7 +68,7 @@ cdef class Merger:
         self.own, self.now_ms, self.missing, self.has_missing = own, now_ms, missing, missing.has_any
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
-        self.to_offer = set()
+        self.to_offer, self.early = set(), {}
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -160,6 +161,8 @@ cdef class Merger:
             is_known = not (found is not None and found.latest) and merged is not None
             is_known = is_known and (key in entry.present or key in entry.absent)
             self.expected[key] = key in entry.present if is_known else None
+            if entry.is_early and key in entry.present:
+                self.early[key] = entry.present[key]
         cdef bint wins = rival is not None and not is_later(rival, entry.clock, entry.origin)
         if merged is None and (rival is None or (wins and kind == RELOAD) or passed or is_expiry):
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
@@ -231,6 +234,10 @@ cdef class Merger:
             place = asked if needed and not is_needed else place    # only that datacenter has what is missing here
             self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
         return 0
+
+    def may_precede_creation(self, bytes key):
+        is_early = key in self.early and self.datastore.flush_rules is None
+        return is_early and not 0 < self.early[key] <= self.now_ms
 
     def awaits_value(self, Arrived entry not None, bytes key):
         cdef KeyWindow window = self.window.keys.get(key)
