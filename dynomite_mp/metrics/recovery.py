@@ -12,7 +12,10 @@ BEFORE_SWITCH: Final = (
     "those nodes have"
 )
 AFTER_SWITCH: Final = "the writes that only those nodes have"
-LAST_COPIES: Final = "the former owners' copies of the moved keys; only a shard that started empty has got those back"
+LAST_COPIES: Final = (
+    "the former owners' copies of the moved keys, which may be the last ones; save their datastores first, unless "
+    "their logs say that the shard has its moved keys again"
+)
 
 
 def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:
@@ -34,7 +37,7 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
             if own:
                 stuck.append({"datacenter": dc, "shard": shard.name, "reason": own[0].reason})
                 stuck[-1] |= {"waits_for": waits_for, "choices": choices}
-            elif shard.level == "none" and all(row.role == "unreachable" for row in shard.replicas):
+            elif all(row.role == "unreachable" and row.address not in survey.reports for row in shard.replicas):
                 absent = [survey.address(row.address) for row in shard.replicas]
                 reason = "no replica is reachable; start its nodes, with empty disks only if theirs are lost"
                 stuck.append({"datacenter": dc, "shard": shard.name, "reason": reason})
@@ -62,6 +65,9 @@ def _change(topology: Mapping[str, Any]) -> dict[str, Any] | None:
         return {"reason": reason, "waits_for": [], "choices": [choice]}
     if not absent:
         return None
+    if not topology.get("is_member", True):
+        reason = f"it cannot finish {topology['state']}; replace the missing nodes, or run `recover` at a member"
+        return {"reason": reason, "waits_for": absent, "choices": []}
     gives_up = AFTER_SWITCH if topology["state"] == "cleaning" else BEFORE_SWITCH
     choices = [{"option": "--lost", "nodes": absent, "gives_up": gives_up}]
     return {"reason": f"it cannot finish {topology['state']}", "waits_for": absent, "choices": choices}

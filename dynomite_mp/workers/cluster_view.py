@@ -4,6 +4,7 @@
     the setting `join` is given                  only this node, or the pinned nodes if the file has any
     the file has pinned nodes, which contradict  the pinned nodes, because the keys are stored by them
     the seeds omit a pinned datacenter           the pinned nodes, if following the seeds could lose writes
+    gossip names a node that is not pinned       the pinned nodes, until the first io worker admits that node
 
 The first io worker writes the file, and then has gossip send its snapshot again. Every worker reads the file anew for
 each snapshot.
@@ -22,8 +23,8 @@ from dynomite_mp.membership.token import hash_key, tagged
 from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.membership.view import ClusterView
 from dynomite_mp.node.paths import has_run_log
-from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, layout_of
-from dynomite_mp.replication.moves.pinning import abandoned, with_addresses, would_hide_keys
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
+from dynomite_mp.replication.moves.pinning import abandoned, newcomers, with_addresses, would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 
 MAP_FILE: Final = "cluster-map.json"
@@ -54,7 +55,10 @@ def token_of(config: Config, key: bytes) -> int | None:
 
 
 class ClusterViews:
-    def __init__(self, config: Config, data_dir: Path) -> None:
+    """`has_log`: the node may run the log. Only then does it exchange reports, by which it admits other nodes."""
+
+    def __init__(self, config: Config, data_dir: Path, *, has_log: bool) -> None:
+        self._admits = has_log and config.enable_gossip
         self._config = config
         self._data_dir = data_dir
         self.told = ClusterView.configured(config)
@@ -62,6 +66,8 @@ class ClusterViews:
         self.stored = Stored()
         self.kept: list[str] = []
         """The datacenters that stay in the view although `told` omits them."""
+        self.waiting: Nodes = ()
+        """The nodes of `told` that are not admitted."""
         self.view = self.take()
 
     @property
@@ -84,15 +90,16 @@ class ClusterViews:
         has_all = stored.map or is_hiding or self._config.enable_gossip  # with gossip, the log remembers its nodes
         omitted = [] if has_all else abandoned(stored.pinned, told.topology)
         self.kept = omitted if omitted and has_run_log(self._data_dir) else []
+        new = newcomers(stored.pinned, told.topology) if self._admits and stored.pinned and not stored.map else ()
+        self.waiting = new if new and (has_run_log(self._data_dir) or not layout_of(stored.pinned, 0).has_log) else ()
         if not self.is_member:
             own = next(row for row in told.rows if row.is_local)
             members = _members_of(stored.map, told) if stored.map is not None else None
             self.view = ClusterView(Topology.build([own.node()], told.topology.version), (own,), members)
         elif stored.map is not None:
             self.view = self._view_of(stored.map.layout)
-        elif is_hiding or self.kept:
-            nodes = stored.pinned if is_hiding else with_addresses(stored.pinned, told.topology)
-            self.view = self._view_of(layout_of(nodes, 0))
+        elif is_hiding or self.kept or self.waiting:
+            self.view = self._view_of(layout_of(with_addresses(stored.pinned, told.topology), 0))
         else:
             self.view = told
         return self.view

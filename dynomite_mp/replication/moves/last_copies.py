@@ -96,8 +96,9 @@ class Holders:
         return all(report is not None and report.is_serving for report in reports)
 
     def are_running(self, ranges: Ranges) -> bool:
-        """Return whether a replica serves each of these tokens, with or without their keys."""
-        running = (shard for shard in self._shards if any(one.is_serving for one in self._of_replicas(shard)))
+        """Return whether a leader serves each of these tokens, with or without their keys. Just after a switch, a
+        leader is in sync before it has heard the other datacenters, and has lost nothing."""
+        running = (shard for shard in self._shards if any(one.is_serving for one in self._of_leaders(shard)))
         return not without(ranges, union(*(shard.ranges for shard in running)))
 
     def unserved(self, copied: Ranges) -> Ranges:

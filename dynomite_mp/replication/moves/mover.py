@@ -87,7 +87,7 @@ class Mover:
         self._reported_ms = self._proposed_ms = self._propose_ms = -math.inf
         self._highest = 0  # of the epochs of proposals
         self._has_voted = False  # since this start
-        self._unmapped: dict[str, Report] = {}  # while there is no map, by address
+        self.unmapped: dict[str, Report] = {}  # while there is no map, by address
         self.excluding: set[str] = set()
         """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
         self._misplacing: set[str] = set()  # the addresses of peers with keys that list this node in another rack
@@ -125,7 +125,7 @@ class Mover:
             return False
         # A node gives way to a majority, and without keys also to one node that has some.
         contradicting, peers = self.contradicting, len(self._peers_reports())
-        pinned = sum(self._unmapped[address].is_pinned for address in contradicting)
+        pinned = sum(self.unmapped[address].is_pinned for address in contradicting)
         return 2 * pinned <= peers + 1 if stored.pinned else not pinned and 2 * len(contradicting) <= peers
 
     @property
@@ -135,7 +135,7 @@ class Mover:
 
     def _peers_reports(self) -> dict[str, Report]:
         ids = self._configured.ids
-        return {address: report for address, report in self._unmapped.items() if address in ids}
+        return {address: report for address, report in self.unmapped.items() if address in ids}
 
     @property
     def contradicting(self) -> list[str]:
@@ -300,7 +300,7 @@ class Mover:
         elif address:
             self._outsiders[address] = report, self._now_ms
         if not self.map.version:
-            self._unmapped[address] = report
+            self.unmapped[address] = report
             self._misplacing.discard(address)
             if envelope.target and report.is_pinned and not self._is_listed_by(report):
                 self._misplacing.add(address)
@@ -389,7 +389,7 @@ class Mover:
         self.reports, self._sent, self._proposal, self._ordered = {}, None, None, None
         self._dead = () if set(after.dead).issuperset(self._dead) else self._dead
         self._own.clear()
-        self._unmapped.clear()
+        self.unmapped.clear()
         for node in (one for name, one in before.participants.items() if name not in after.participants and name != me):
             if node.id not in after.lost and before.version:  # until it reports for itself
                 self._outsiders[node.address] = Report(was_removed=True, is_cleaning=True), self._now_ms

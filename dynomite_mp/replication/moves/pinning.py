@@ -2,11 +2,15 @@
 
 A node pins its nodes when it has stored a key. From then on it follows only changes that leave every key where it is:
 another address, an added datacenter, or another rack with the same shards. See `abandoned` for a removed datacenter.
+
+Gossip names one node at a time, and a part of a rack looks like a smaller rack. Its node would refuse that topology,
+and still count towards the majority. So a rack or datacenter from gossip counts only when it agrees; see `admitted`.
 """
 
 import zlib
 from collections.abc import Iterable, Mapping
 
+from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.topology import Topology
 from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.protocol.log.moves import Report
@@ -46,8 +50,42 @@ def unknown_racks(own: Layout, reports: Mapping[str, Report]) -> list[str]:
 
 
 def with_addresses(pinned: Nodes, topology: Topology) -> Nodes:
-    found = {member_of(node): node for node in topology.nodes()}
-    return tuple(one._replace(host=new.host, port=new.port) if (new := found.get(one.id)) else one for one in pinned)
+    """Give the pinned nodes their new addresses. A node whose address has other tokens now has not moved."""
+    found, told = {member_of(node): node for node in topology.nodes()}, {node.address for node in topology.nodes()}
+    taken = {one.address for one in pinned}
+    moved = {one.id: found[one.id] for one in pinned if one.id in found and one.address not in told}
+    moved = {one: new for one, new in moved.items() if new.address not in taken}
+    return tuple(one._replace(host=new.host, port=new.port) if (new := moved.get(one.id)) else one for one in pinned)
+
+
+def newcomers(pinned: Nodes, topology: Topology) -> Nodes:
+    known = {node.id for node in pinned}
+    return tuple(node for node in ClusterMap.of_topology(topology).nodes if node.id not in known)
+
+
+def admitted(pinned: Nodes, me: str, new: Nodes, reports: Mapping[str, Report], *, needs_reports: bool) -> Nodes:
+    """Return the first new rack or datacenter that can be added. `reports` are by address.
+
+    All its nodes must route by the resulting tokens, unless a peer with keys has added it already. Without
+    `needs_reports`, a node that sends none agrees, as one of Netflix Dynomite."""
+    datacenters, groups = {node.dc for node in pinned}, dict[tuple[str, str], Nodes]()
+    for node in new:
+        name = node.dc, node.rack if node.dc in datacenters else ""
+        groups[name] = (*groups.get(name, ()), node)
+    peers = [report for node in pinned if (report := reports.get(node.address)) and report.is_pinned]
+    for group in groups.values():
+        try:
+            layout = layout_of(tuple(sorted((*pinned, *group))), 0)
+        except TopologyError:  # it has a pinned node's address or tokens
+            continue
+        rings, racks = rings_of(layout), {f"{node.dc}/{node.rack}" for node in group}
+        own = [reports[node.address] for node in group if node.address in reports]
+        is_heard = len(own) == len(group) or not needs_reports
+        agrees = is_heard and not any(differing(rings, report.rings) for report in own)
+        is_added = any(all(report.rings.get(name) == rings[name] for name in racks) for report in peers)
+        if (agrees or is_added) and not would_hide_keys(pinned, me, layout.topology(me)):
+            return group
+    return ()
 
 
 def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:

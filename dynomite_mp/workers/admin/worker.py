@@ -113,7 +113,7 @@ class AdminWorker(Worker):
         self._backups = BackupService(context)
         io_workers = [proxy for _, proxy in self.proxies if isinstance(proxy, IoProxy)]
         self.link = SupervisorLink(self.proxies.supervisor, io_workers)
-        self._views = ClusterViews(context.config, context.data_dir)
+        self._views = ClusterViews(context.config, context.data_dir, has_log=context.config.has_log)
         self._topology = TopologyLink(self.proxies.io(0))
         self._listeners: list[asyncio.Server] = []
         self._http: HttpServer | None = None

@@ -26,10 +26,11 @@ from dynomite_mp.config.reading import Config
 from dynomite_mp.config.values import Address, Seed, SeedProvider
 from dynomite_mp.enums import NodeState, Role
 from dynomite_mp.ipc.bulletin import Bulletin, encode
+from dynomite_mp.ipc.slab import Slab
 from dynomite_mp.ipc.wiring import Endpoint
 from dynomite_mp.membership.gossip.own_record import Identity
 from dynomite_mp.membership.gossip.post import Event, Happened
-from dynomite_mp.membership.gossip.record import Profile
+from dynomite_mp.membership.gossip.record import Liveness, Profile
 from dynomite_mp.membership.gossip.seeds import SeedList
 from dynomite_mp.node.identity import last_start
 from dynomite_mp.protocol.dnode.introduction import ClusterIdentity, Refusal
@@ -37,13 +38,14 @@ from dynomite_mp.workers.base import Worker, WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews, read_stored
 from dynomite_mp.workers.gossip.address_changes import AddressChanges
 from dynomite_mp.workers.gossip.seed_sources import environment, source_of
-from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised
+from dynomite_mp.workers.gossip.sockets import GossipSettings, GossipSockets, advertised, now_ms
 from dynomite_mp.workers.links.security import SECURITY
 
 TOPOLOGY_READERS = (Role.IO, Role.REPLICATION, Role.ADMIN)
 PROBE_EVERY = 10  # ticks
 VERSIONS_PER_BOOT = 1_000_000  # a restarted process must use higher versions than its predecessor
 LONE_TOKEN = 0
+ADMISSION_MS = 2000  # in this time, a node that has just started hears which nodes its peers have admitted
 
 logger = logging.getLogger(__name__)
 
@@ -55,6 +57,7 @@ class GossipWorker(Worker):
         super().__init__(context)
         self.round_trips_ns: dict[Endpoint, int] = {}
         self._ticks = 0
+        self._node_slab = Slab.open(context.slab_name)
         self._topology = (0, b"")
         self._sockets: GossipSockets | None = None
         self._changes: AddressChanges | None = None
@@ -67,7 +70,7 @@ class GossipWorker(Worker):
 
     def _mapped_config(self) -> Config:
         """The configuration as the cluster map overrules it. A node that is no member must claim no tokens."""
-        config, views = self.config, ClusterViews(self.config, self.context.data_dir)
+        config, views = self.config, self._views()
         if views.stored.map is None and views.is_member:
             return config
         topology = views.view.topology
@@ -80,6 +83,20 @@ class GossipWorker(Worker):
             config, tokens=topology.local.tokens, dyn_seeds=seeds, dyn_seed_provider=SeedProvider.SIMPLE,
             enable_gossip=config.enable_gossip and views.is_member,
         )  # fmt: skip
+
+    def _views(self) -> ClusterViews:
+        return ClusterViews(self.config, self.context.data_dir, has_log=self.config.has_log)
+
+    def _forget_refused(self) -> None:
+        """Forget the stopped nodes that were never admitted. Empty nodes would route by their tokens for ever."""
+        if (sockets := self._sockets) is None:
+            return
+        until_ms, members = now_ms() - ADMISSION_MS, sockets.membership.members()
+        down = {one.address: one for one in members if one.liveness is Liveness.DOWN and one.changed_ms < until_ms}
+        if down and not self._node_slab.total("outside_cluster"):
+            (views := self._views()).take(self._topology[1])
+            for node in (one for one in views.waiting if (one.host, one.port) in down):
+                sockets.forget(down[node.host, node.port].node_id)
 
     def _has_map(self) -> bool:
         return read_stored(self.context.data_dir).map is not None
@@ -205,6 +222,7 @@ class GossipWorker(Worker):
     def tick(self) -> None:
         """Report refused gossip. Periodically ping every reader; the answers go to the debug log."""
         self._report_strangers()
+        self._forget_refused()
         if self._changes is not None:
             self._changes.save()
         self._ticks += 1

@@ -74,7 +74,7 @@ class IoWorker(Worker):
         config = context.config
         self._loop = asyncio.get_running_loop()
         self._timeout_factor = 1
-        self._views = views = ClusterViews(config, context.data_dir)
+        self._views = views = ClusterViews(config, context.data_dir, has_log=config.has_log)
         self._members = views.view.members()
         self._topology_answer = TopologyAnswer(context.slab_name, config, views.view)
         self._sessions = Sessions(

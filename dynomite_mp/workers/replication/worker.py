@@ -71,7 +71,7 @@ class ReplicationWorker(Worker):
         self._file_sync = file_sync_of(context)
         synced = "*/entries-*", "*/outbox-*", "../set-aside*"
         self._log_sync = FileSync(context.data_dir, synced, self._sync_pause_s, "log")
-        self._views = ClusterViews(config, context.data_dir)
+        self._views = ClusterViews(config, context.data_dir, has_log=config.has_log)
         self._topology = self._views.view.topology
         self._fanout: FanoutProcess | None = None
         self._orders: dict[str, str] = {}  # the operator's, for a FanoutProcess that starts later

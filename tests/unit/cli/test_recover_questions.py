@@ -57,3 +57,8 @@ def test_another_user_leaves_no_file_that_the_node_cannot_read(monkeypatch, tmp_
     result = CliRunner().invoke(commands, ["recover", option, "--conf", str(conf)])
     assert result.exit_code == 1 and "belongs to another user" in result.stderr
     assert {path: path.stat().st_ino for path in tmp_path.iterdir()} == before
+
+
+def test_a_removed_node_offers_no_order_that_only_a_member_can_give():
+    change = _change({"state": "cleaning", "unreachable": [NODE], "is_member": False})
+    assert not change["choices"] and "at a member" in change["reason"]

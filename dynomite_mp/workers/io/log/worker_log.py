@@ -23,7 +23,7 @@ from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
 from dynomite_mp.workers.io.log.files import map_version_in, mark_as_copies
 from dynomite_mp.workers.io.log.leaving import forget_former_shards, forget_log
-from dynomite_mp.workers.io.log.members import with_remembered
+from dynomite_mp.workers.io.log.members import remember, with_remembered
 from dynomite_mp.workers.io.log.report import lag_rows, positions_of, recovery_rows
 from dynomite_mp.workers.io.log.service import LogService, leave_log_to_first_worker, limits_of
 from dynomite_mp.workers.io.log.set_aside import set_aside_rows
@@ -67,6 +67,13 @@ class WorkerLog:
         config = self._context.config
         is_gossiped = self.is_wanted and config.enable_gossip and self._views.is_member and not self.has_map
         return with_remembered(topology, self._directory) if is_gossiped else topology
+
+    def forget_members(self) -> bool:
+        """Remember only the nodes that gossip names now. Return whether there were others."""
+        told = self._views.told.topology
+        if has_others := self.known(told) is not told:
+            remember(told, self._directory)
+        return has_others
 
     @property
     def has_map(self) -> bool:

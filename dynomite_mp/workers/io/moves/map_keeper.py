@@ -14,7 +14,8 @@ from dynomite_mp.membership.token import tagged
 from dynomite_mp.membership.topology import LARGEST_TOKEN, Topology
 from dynomite_mp.protocol.log.moves import OMITS_DATACENTER
 from dynomite_mp.replication.log import later_logs
-from dynomite_mp.replication.moves.pinning import to_pin, would_hide_keys
+from dynomite_mp.replication.moves.cluster_map import Nodes
+from dynomite_mp.replication.moves.pinning import admitted, to_pin, would_hide_keys
 from dynomite_mp.replication.moves.status import alerts_of
 from dynomite_mp.workers.base import WorkerContext
 from dynomite_mp.workers.cluster_view import ClusterViews
@@ -79,7 +80,9 @@ class MapKeeper:
         self._hashing = hashing_of(context.config)
         self.service = MoveService(context, path, mesh, views.view.topology, lambda: logs.node, follow)
         self.orders = Orders(context, path, self.service, obstacle, lambda: logs.keeps_strays)
-        self._mover = self.service.mover
+        self._mover, self._logs, self.service.admit = self.service.mover, logs, self._admit
+        self._waiting: Nodes = ()  # see ClusterViews
+        self._waiting_s = 0.0  # since when
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = self._is_outvoted = False
         self.has_lost_map = False
@@ -106,6 +109,9 @@ class MapKeeper:
         self.pin()
         self.service.links.tick()
         mover, stored = self._mover, self._mover.store.stored
+        is_outvoted = not (stored.pinned or mover.is_member) and any(mover.contradicting)
+        if is_outvoted and self._logs.forget_members():  # it may have met a node that the others have refused
+            self.service.follow()
         is_hiding = bool(stored.pinned) and would_hide_keys(stored.pinned, stored.id, self._told())
         may_unpin = is_hiding or (bool(stored.pinned) and self.has_other_hashing)
         if stored.map is not None or self.has_lost_map:  # the file's tokens then say nothing about the keys
@@ -174,6 +180,18 @@ class MapKeeper:
     @property
     def has_new_writes(self) -> bool:
         return self._slab.total(WRITES) > self._writes
+
+    def _admit(self) -> None:
+        """Pin the racks and datacenters that gossip has found, once they agree about the tokens."""
+        mover, store, now_s = self._mover, self._mover.store, time.monotonic()
+        if self._views.waiting != self._waiting:
+            self._waiting, self._waiting_s = self._views.waiting, now_s
+        if not (self._waiting and store.stored.pinned) or store.stored.map is not None:
+            return
+        nodes, needs_reports = mover.map.nodes, self.service.log is not None or now_s < self._waiting_s + CONFIRMED_S
+        new = admitted(nodes, store.stored.id, self._waiting, mover.unmapped, needs_reports=needs_reports)
+        if new and store.save(replace(store.stored, pinned=tuple(sorted((*nodes, *new))))):
+            self.service.follow()
 
     def pin(self) -> None:
         mover, node, store = self._mover, self.service.log, self._mover.store

@@ -82,6 +82,8 @@ class MoveService:
         """Something outside the Mover forbids this node to serve keys. It then moves and deletes none either."""
         self.unlogged_keys: Callable[[], UnloggedKeys] = lambda: UnloggedKeys.NONE
         self.has_checked_positions: Callable[[], bool] = lambda: False
+        self.admit: Callable[[], None] = lambda: None
+        """Called when reports or the topology may have changed."""
         self.links = MoveLinks(path, context.config, mesh.key)
         stored = read_stored(context.data_dir)
         self._written_map = stored.map
@@ -151,6 +153,7 @@ class MoveService:
                 self.mover.on_frame(self._frames.popleft())
             while self._events:
                 self._events.popleft()()
+            self.admit()
             self._expect_peers()
             self.mover.act()
             self._set_gate()
