@@ -75,6 +75,8 @@ def test_keys_that_one_side_writes_during_overflows_and_catch_ups_end_exact(seed
         *range(8),
         pytest.param(2350, id="the check of a renewed hash follows another key's whole value"),
         pytest.param(2394, id="the check of a counter follows another key's whole value"),
+        pytest.param(32, id="a request for a value goes round three datacenters"),
+        pytest.param(49, id="a renewed key waits for a datacenter where it has expired"),
         pytest.param(4765, id="a skipped write arrives after a later one"),
     ],
 )

@@ -13,7 +13,8 @@ with the latest of those writes is asked for its whole value:
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
     the same, and the key waits for a value           WANTED as needed, to its supplier, unless the request is needed
-    the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key
+    the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key;
+                                                      a needed value is sent after all if that writer has not answered
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
@@ -93,15 +94,16 @@ Merged = tuple[Sequence[Write], int, bytes, int]
 
 class Arrivals:
     """The entries of one origin that one transaction merges. `own` is this shard's origin, and `absent` are the
-    places that answer no request. `supplied`: see Supplier.last_read."""
+    places that answer no request. `supplied`: see Supplier.last_read. `seen_by`: the vector of each place's last
+    merged entry."""
 
     def __init__(
         self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], supplied: int,
-        clock: EntryClock, *, is_filling: bool,
+        clock: EntryClock, seen_by: Mapping[int, Seen], *, is_filling: bool,
     ) -> None:  # fmt: skip
         self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
-        self._is_filling, self._supplied = is_filling, supplied
+        self._is_filling, self._supplied, self._seen_by = is_filling, supplied, seen_by
         self._merger = Merger(window, copy.datastore, copy.missing, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
@@ -277,6 +279,8 @@ class Arrivals:
         lifetime = self._merger.lifetimes.of(key, now)
         if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and self._is_removal(writes)):
             return False
+        if is_stale and theirs.expired_by > lifetime.changed:  # a later deadline has replaced this side's renewal
+            return False
         return is_stale or any(one.clock == lifetime.changed for one in window.unseen(0, theirs.contains))
 
     def _keep_renewed(self, key: bytes, taking: Verdict, *, is_stale: bool) -> Verdict:
@@ -331,6 +335,9 @@ class Arrivals:
             return
         window, seen = self._window.keys.get(key) or KeyWindow(), entry.seen.get(self._own, 0)
         writers = set(map(place_of, window.skipped or ())).difference(self._absent, [entry.place] if is_needed else ())
+        if is_needed:  # that writer may pass the request on to the sender, which would then ask again for ever
+            had = {one: self._seen_by.get(one, {}).get(self._own, 0) for one in writers}
+            writers = {one for one in writers if not window.has_asked_in_vain(one, had[one])}
         if writers:  # its value would claim the latest write without having it; the writer's goes to all datacenters
             self._want(entry, key, writers.pop(), False)
         elif self._is_filling:  # its value may be only a part
@@ -353,7 +360,8 @@ class Arrivals:
         unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
         unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
         may_be_better = unseen or unnamed or not is_of_exact_value(age)
-        if may_be_better and lifetimes.of(key, now).outlasts(theirs, now) and not self._awaits_only_writer(entry, key):
+        may_be_better = may_be_better and (theirs.has_no_deadline or not self._awaits_only_writer(entry, key))
+        if may_be_better and lifetimes.of(key, now).outlasts(theirs, now):
             _, form = self.to_send.get(key, (True, WHOLE))
             self.to_send[key] = True, max(WHOLE, form)
             return []
@@ -393,7 +401,8 @@ class Arrivals:
         return [(repeated, timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
 
     def _awaits_only_writer(self, entry: Arrived, key: bytes) -> bool:
-        """Return whether the key waits for the sender's value, and no other datacenter is known to have written it."""
+        """Return whether the key waits for the sender's value, and no other datacenter is known to have written it.
+        The window may have dropped such a write. A value that a renewal has found missing shows that there was one."""
         items = (self._window.keys.get(key) or KeyWindow()).unseen(0, {})
         writers = {item.origin for item in items} | self._marks.get(key, Marks()).known_beyond({}).keys()
         return self._missing.supplier_of(key) == entry.place and all(place_of(one) == entry.place for one in writers)

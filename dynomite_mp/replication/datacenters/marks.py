@@ -42,6 +42,7 @@ Seen = dict[int, int]
 VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
 # The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
 WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
+LIFETIME_CHANGED, LIFETIME_DEADLINE = 3, 4  # see Lifetime.packed
 
 
 def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
@@ -94,12 +95,15 @@ class Marks:
     """In the table, and in a page if the source's log has all entries behind the gap."""
     unlogged: Seen | None = field(default=None, compare=False)
     """Of a copied value in the log: the last writes that have reached the shard only in such values. None: any."""
+    expired_by: int = field(default=0, compare=False)
+    """With a request: the clock of the key's latest change of its deadline, if that deadline had passed."""
 
     @property
     def packed(self) -> bytes:
         fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
-        optional = (self.gap, self.unlogged) if self.unlogged is not None else (self.gap,) if self.gap else ()
-        return pack((*fields, *optional))
+        optional = self.gap, self.unlogged, self.expired_by
+        count = 3 if self.request and self.expired_by else 2 if self.unlogged is not None else 1 if self.gap else 0
+        return pack((*fields, *optional[:count]))
 
     @staticmethod
     def unpacked(packed: bytes) -> "Marks":
@@ -224,7 +228,9 @@ def note_marks(
                 changed.add(key)
                 own = marks[key]
                 if kind == WANTED:
-                    place, is_needed, *_ = unpack(content)
+                    place, is_needed, _, lifetime, *_ = unpack(content)
+                    if changed_us := lifetime[LIFETIME_CHANGED]:
+                        own.expired_by = changed_us if lifetime[LIFETIME_DEADLINE] <= clock else 0
                     own.supplier = place if is_needed else own.supplier if own.request else 0
                 if fields and own.request and own.supplier:  # the value brings a skipped write, which has left no mark
                     own.add(origin, Mark(number, clock))

@@ -44,6 +44,9 @@ class KeyWindow:
     def has_sent_value(self, own: int) -> bool: ...
     def unseen_requests(self, own: int, seen: int) -> list[tuple[int, bool, int]]:
         """Return that origin's requests for the whole value behind that number; see shipper.wanted."""
+    def has_asked_in_vain(self, place: int, seen: int) -> bool:
+        """Return whether that place has had this shard's last request, and no value was taken since. `seen` is the
+        number of this shard's last entry that its merged entries had seen."""
     def awaits_value(self, seen: int) -> bool:
         """Return whether this shard needs the whole value, and has asked for it behind its entry with that number."""
 

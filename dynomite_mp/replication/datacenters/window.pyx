@@ -219,6 +219,9 @@ cdef class KeyWindow:
                 found.append(unpack(item.expected)[:WANTED_LIFETIME])
         return found
 
+    def has_asked_in_vain(self, int64_t place, int64_t seen):
+        return self.asked == place and 0 < self.wanted <= seen
+
     def awaits_value(self, int64_t seen):
         return self.was_needed and self.wanted > seen
 

@@ -26,6 +26,10 @@ def test_a_key_survives_its_expiry_in_other_datacenters(seed):
     assert SingleWriters(seed).run() == []
 
 
+def test_a_renewal_brings_no_key_back_that_has_expired_by_a_later_deadline():
+    assert problems_of(401) == []
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_keys_without_a_conflict_end_as_on_a_single_server(seed):
