@@ -37,7 +37,8 @@ def test_a_rack_of_two_nodes_counts_only_when_both_run(nodes, layout, place):
     for member in members:
         member.logged(f"member {address(new[0])}: joined", 30)
     wait_for(lambda: {"address": address(new[0]), "state": "waiting"} in order(members[0])["others"], 30)
-    assert read(members[0], list(values := values | fill(members[1], 150))) == values
+    values |= fill(members[1], 150)
+    assert read(members[0], list(values)) == values
     assert all(pinned(node) == set(map(address, members)) for node in members)
     new[1].start()
     wait_for(lambda: len(contents(new[0])) + len(contents(new[1])) == len(values) and all(map(is_ready, new)), 60)
