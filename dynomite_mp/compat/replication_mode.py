@@ -135,6 +135,8 @@ class ReplicationMode:
                 self._store(Phase.LOG)
             self._switch = Switch(self._phase, self._loop.time(), is_pinned=not self._context.config.has_log)
             self.mode = Mode(self._switch.has_log)
+            if not self._switch.has_log:  # at once: a write that is fanned out now would also be copied by the log
+                self.fanout.state.write_gate = HOLD
             self._task = self._loop.create_task(self._run(self._switch))
         self._follow_mode()
 
@@ -192,7 +194,6 @@ class ReplicationMode:
 
     async def _run(self, switch: Switch) -> None:
         if not switch.has_log:
-            self.fanout.state.write_gate = HOLD
             self.catch_up.begin([link.node.address for link in self._links() if link.same_dc])
         while not switch.has_log or switch.phase is Phase.UNDECIDED:
             self._update_event.clear()

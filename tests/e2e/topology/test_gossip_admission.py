@@ -1,10 +1,13 @@
 """With gossip, a cluster that has keys takes a new rack only as a whole, and forgets a node that it has refused."""
 
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+
 import pytest
 
 from dynomite_mp.workers.cluster_view import read_stored
 from tests.e2e.topology.test_guards import HALF, alerts, has_stored_tokens, refuses
-from tests.kit.cluster import contents
+from tests.kit.cluster import contents, many
 from tests.kit.nodes import seed_line, wait_for
 from tests.kit.scenarios.moves import PATIENT, address, crash, fill, is_ready, order, read, started
 
@@ -43,6 +46,32 @@ def test_a_rack_of_two_nodes_counts_only_when_both_run(nodes, layout, place):
     new[1].start()
     wait_for(lambda: len(contents(new[0])) + len(contents(new[1])) == len(values) and all(map(is_ready, new)), 60)
     assert [read(node, list(values)) for node in (*members, *new)] == [values] * (len(members) + 2)
+
+
+def increment_new_keys(node, name, stop):
+    keys = []
+    with node.connect(30) as client:
+        while not stop.wait(0.001):
+            new = [b"%s:%d" % (name, len(keys) + number) for number in range(5)]
+            assert many(client, [(b"incr", key) for key in new]) == [1] * len(new)
+            keys += new
+    return keys
+
+
+@pytest.mark.parametrize("place", ["dc1", "dc2"], ids=["a rack", "a datacenter"])
+def test_writes_count_once_while_a_cluster_of_one_rack_gets_replicas(nodes, place):
+    members, _ = with_keys(nodes, {"dc1": {"r1": 2}})
+    stop, seeds = Event(), [seed_line(one) for one in members]
+    with ThreadPoolExecutor(6) as pool:
+        clients = [pool.submit(increment_new_keys, node, b"%d" % at, stop) for at, node in enumerate(members * 3)]
+        try:
+            new = nodes.start(**GOSSIP, datacenter=place, rack="r2", dyn_seeds=seeds, tokens=HALF)
+            wait_for(lambda: is_ready(new) and all(address(new) in pinned(one) for one in members), 60)
+        finally:
+            stop.set()
+    keys = [key for client in clients for key in client.result()]
+    wait_for(lambda: len(read(new, keys)) == len(keys), 30)
+    assert [set(read(node, keys).values()) for node in (members[0], new)] == [{b"1"}] * 2
 
 
 @pytest.mark.parametrize("is_stopped_first", [True, False], ids=["after its stop", "while it runs"])
