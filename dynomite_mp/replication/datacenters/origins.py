@@ -67,6 +67,8 @@ class Slot(IntEnum):
     PART = 24  # the keys without a position are the remains of an unfinished sync: 1, or PART_OF_FILL;
     # in Entry.seen: PART_OF_FILL while the shard has only a part of another datacenter's keys
     UNNAMED = 25  # the last entry with a page that has raised a copied floor; with 1, that page's clock
+    UNSENT = 26  # the last entry with writes by a leader that knew of no other datacenter; see unsent_entries.py
+    UNCLEAN = 27  # the entry behind which such a leader has begun after an unclean election
 
 
 class Sync(IntEnum):

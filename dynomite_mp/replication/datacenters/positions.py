@@ -51,6 +51,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
 START: Final = slot(Slot.START)
+UNSENT: Final = slot(Slot.UNSENT)
 SEQ_MASK: Final = (1 << SEQ_BITS) - 1
 
 
@@ -261,7 +262,13 @@ class Positions:
         log = self._copy.log
         if self._first_key != log.first:
             self._first_key, self._first = log.first, self._written(self._seen_at(log.first - 1), log.first - 1)
-        return self._first if self._first & SEQ_MASK > self.start else 0
+        first = max(self._first, self._unsent)
+        return first if first & SEQ_MASK > self.start else 0
+
+    @property
+    def _unsent(self) -> int:
+        seq = self._copy.origins.get(UNSENT, 0)
+        return seq and self._copy.log.highest_number_of(seq)
 
     def _written(self, following: Seen, seq: int) -> int:
         """Return the number of the last entry with writes up to `seq`. `following` is Entry.seen of the next entry."""
@@ -313,7 +320,7 @@ class Positions:
         # The log may have dropped the first pages of a catch-up, and the positions have risen only with the last.
         paged = ((one, last, seen.get(slot(Slot.COPIED, one), 0)) for one, last in now.items())
         copied = joined(copied, {one: min(last, most) for one, last, most in paged if most and not is_base(most)})
-        return self.shared(place, joined(seen, copied))
+        return self.shared(place, joined(joined(seen, copied), self._with_own({}, self._unsent)))
 
     def may_have_copied(self, origin: int, number: int) -> bool:
         """Return whether a value may already have that entry's writes, and the shard has lost the marks that say so."""

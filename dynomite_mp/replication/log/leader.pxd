@@ -20,7 +20,7 @@ cdef class Leader:
     cdef public LocalCopy _copy
     cdef public Batches _batches
     cdef OutboxHistory _outboxes
-    cdef public object _source, _name, _uncommitted, term, exchange, admission
+    cdef public object _source, _shard, _name, _uncommitted, term, exchange, admission
     cdef public dict _followers, _received, _overtaking
     cdef public tuple in_sync
     cdef list _waiting

@@ -37,6 +37,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked
 from dynomite_mp.replication.copy import Source
+from dynomite_mp.replication.datacenters import unsent_entries
 from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.origins import is_in_fill
 from dynomite_mp.replication.log import rebase
@@ -65,7 +66,7 @@ class Leader:
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
         self._source = source
         self._env = env
-        self._name = shard.name
+        self._shard, self._name = shard, shard.name
         self._majority = shard.majority
         self._copy = copy
         self.term = term
@@ -190,9 +191,9 @@ class Leader:
         if self.is_elected:
             yield from rebase.continue_empty(env, copy, self.term)
             has_lost_position = not copy.has_position
-            needs_rebase = has_lost_position or rebase.is_due(env, copy)
-            if needs_rebase and not (yield from rebase.rebase(env, copy, self._source)):
+            if rebase.is_due(env, copy) and not (yield from rebase.rebase(env, copy, self._source)):
                 return
+            unsent_entries.record(env, self._shard, copy, is_unclean=self.is_unclean)
             if self.exchange is not None:
                 yield from self.exchange.begin(has_lost_position=has_lost_position, may_miss_entries=self.is_unclean)
             yield from self._checkpoint()

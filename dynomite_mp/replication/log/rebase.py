@@ -13,9 +13,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, START, entry_of
+from dynomite_mp.protocol.log.entries import RESET, SEQ_BITS, START
 from dynomite_mp.protocol.log.messages import Contents, Remains, Role, isolated_term, role_of
 from dynomite_mp.replication.copy import Source
+from dynomite_mp.replication.datacenters import unsent_entries
 from dynomite_mp.replication.datacenters.origins import Slot, remote_origins, slot
 from dynomite_mp.replication.log.entry_log import ALL_KEYS, EntryLog
 from dynomite_mp.replication.log.environment import Environment
@@ -87,18 +88,9 @@ def continue_empty(env: Environment, copy: LocalCopy, epoch: int) -> Job[None]:
 
 
 def is_due(env: Environment, copy: LocalCopy) -> bool:
-    """Return whether a new leader needs a rebase although it has a position."""
-    return ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST or has_unsent_entries(env, copy)
-
-
-def has_unsent_entries(env: Environment, copy: LocalCopy) -> bool:
-    """Return whether the log's end is from a leader whose seeds omitted the datacenters that follow this log. Its
-    entries have no clocks, so only a rebase can tell those datacenters that they are missing writes."""
-    _, elected = copy.log.position_at(copy.log.last)
-    ends = (seq for seq in {elected, copy.log.last} if seq >= copy.log.first)
-    entries = (entry_of(one) for seq in ends for one in copy.log.read(seq, 0))
-    is_followed = bool(env.remote) and any(remote_origins(copy.origins).values())
-    return is_followed and not all(one.clock or one.is_sent or one.seen for one in entries)
+    """Return whether a new leader needs a rebase."""
+    has_too_many = ALL_KEYS in copy.dirty or len(copy.dirty) > CHECKPOINTED_KEYS_MOST
+    return not copy.has_position or has_too_many or unsent_entries.needs_rebase(env, copy)
 
 
 def rebase(env: Environment, copy: LocalCopy, source: Source) -> Job[bool]:
