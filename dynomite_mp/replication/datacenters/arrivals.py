@@ -22,7 +22,7 @@ with the latest of those writes is asked for its whole value:
     a write arrives that has not seen SENT_VALUE      WANTED, to its sender; SENT_VALUE again if a write here is later
 
 Invariant: a key that waits for a value is sent only to a datacenter that needs it. The vector of that entry would claim
-the writes that the key is missing, so their writer would take the value and lose them. See missing_values.py.
+the writes that the key is missing, so their writer would take the value and lose them. See stale_values.py.
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
 If only the marks of a concurrent write are left, the rules cannot be exact. The arriving write is then applied, unless
@@ -60,7 +60,7 @@ from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import repeats, rollbacks
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead, judge
-from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value
+from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value, sent_lifetime
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
     WANTED_IS_NEEDED,
@@ -68,6 +68,7 @@ from dynomite_mp.replication.datacenters.marks import (
     Mark,
     Marks,
     Seen,
+    awaited_by,
     copied_reply,
     covers,
     joined,
@@ -76,6 +77,7 @@ from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, A
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, remote_origins, slot
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
+from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
 from dynomite_mp.replication.datacenters.window import KeyWindow, Window
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
@@ -108,7 +110,7 @@ class Arrivals:
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
-        self._stale: dict[bytes, list[Write]] = {}  # the source's values, if both sides are missing a skipped write
+        self._stale = StaleValues(copy.missing, self._merger, absent)
         self._sender: Arrived | None = None
         self.sender_status: RemoteStatus | None = None
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
@@ -229,10 +231,9 @@ class Arrivals:
             if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
                 lifetimes.replace(key, Lifetime(), None, now)
             if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
-                self._stale[key] = list(writes)
-            elif away and verdict.takes and not verdict.repeats:  # from now on, both wait for that datacenter
-                self._stale[key] = list(writes)
-                self._want(self._sender, key, away, True, WHOLE)
+                self._stale.note(key, writes)
+            elif away and (not verdict.repeats if verdict.takes else is_ahead(values.seen, page.mine, away)):
+                self._stale.wait(self._sender, key, away, writes)  # this shard now claims the skipped write too
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
                 self._want(self._sender, key, asked, True, WHOLE)
             if page.sent is not None and (verdict.sends or key in page.sent):
@@ -352,6 +353,9 @@ class Arrivals:
 
     def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields
+        if (awaited := awaited_by(age)) == place_of(self._own):  # the value is missing a write of this shard
+            self._take_value_request(entry, key, awaited, True, WHOLE)
+            return []
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
         is_needed = needed_at == place_of(self._own) or (needed_at == EVERYWHERE and not self._has_lost_entries(entry))
         window = self._window.keys.get(key) or KeyWindow()
@@ -389,6 +393,8 @@ class Arrivals:
             marks.contains = seen
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
+        if awaited:
+            self._stale.wait(entry, key, awaited, writes)
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = repeats.standing(self._datastore, window, unseen, theirs, now) if unseen and not wins else []
         if (standing or wins) and self._window.has_third and has_latest:
@@ -398,7 +404,7 @@ class Arrivals:
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
         again = repeats.unexpired(self._datastore, window, standing, now // 1000)
         repeated = repeats.repeated(self._datastore, value, again, now // 1000)
-        return [(repeated, timestamp, pack((seen, lifetime.packed)), FROM_REMOTE_VALUE)]
+        return [(repeated, timestamp, pack((seen, sent_lifetime(lifetime, False, awaited))), FROM_REMOTE_VALUE)]
 
     def _awaits_only_writer(self, entry: Arrived, key: bytes) -> bool:
         """Return whether the key waits for the sender's value, and no other datacenter is known to have written it.
@@ -447,10 +453,10 @@ class Arrivals:
             is_needed, _ = self.to_send.get(key, (True, WHOLE))
             if is_incomplete and not is_needed:
                 del self.to_send[key]  # its value would claim the writes that were not merged
-        return (yield from self._notes(sender, absent))
+        return (yield from self._notes(entry, absent))
 
-    def _notes(self, sender: int, absent: Collection[bytes]) -> Job[list[Write]]:
-        datastore, lifetimes = self._datastore, self._merger.lifetimes
+    def _notes(self, entry: Arrived, absent: Collection[bytes]) -> Job[list[Write]]:
+        datastore, lifetimes, sender = self._datastore, self._merger.lifetimes, entry.place
         writes: list[Write] = []
         for is_portable in (False, True):
             keys = [key for key, (_, form) in self.to_send.items() if (form == PORTABLE) is is_portable]
@@ -459,7 +465,7 @@ class Arrivals:
                 yield from datastore.verify()
             now = self._host.wall_us()  # a key may have expired just before it was read
             for key, own in values.items():
-                if own == self._stale.get(key):  # it would only undo that write when its datacenter returns
+                if self._stale.is_known(key, own):
                     continue
                 contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains
                 is_needed, form = self.to_send[key]
@@ -468,11 +474,12 @@ class Arrivals:
                 lifetime.note_read(None if self._is_removal(own) else own[0][DEADLINE], now)
                 needed_at, sent = sender if is_needed else None, () if is_offer else own
                 is_exact = not (self._is_copying or self._is_filling) and self._merger.is_exact(key, self._marks)
-                writes.append(sent_value(key, sent, needed_at, contains, lifetime, is_exact=is_exact))
+                awaited = self._stale.note_sent(entry, key, own)
+                writes.append(sent_value(key, sent, needed_at, contains, lifetime, is_exact=is_exact, awaited=awaited))
         for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
-            asked = sender if place in self._absent and key not in self._stale else place
-            writes.append(wanted(key, (asked, is_needed, form), lifetimes.of(key, self._now_us, key in absent)))
+            for asked in self._stale.places_to_ask(entry, key, place, is_needed=is_needed):
+                writes.append(wanted(key, (asked, is_needed, form), lifetimes.of(key, self._now_us, key in absent)))
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:

@@ -5,6 +5,7 @@ from dynomite_mp.protocol.log.entries import Write
 
 EXPIRY: Final[str]
 
+def sent_lifetime(lifetime: Lifetime, is_exact: bool, awaited: int) -> tuple[int, ...]: ...
 def is_of_exact_value(sent: Sequence[int]) -> bool:
     """Take the lifetime of a sent value."""
 

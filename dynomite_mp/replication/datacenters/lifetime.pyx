@@ -30,6 +30,10 @@ cdef int64_t deadline_us(deadline_ms) except? -1:
     return min(deadline_ms, (ABSENT - 1) // 1000) * 1000 if deadline_ms > 0 else NEVER
 
 
+def sent_lifetime(Lifetime lifetime, is_exact, awaited):
+    return (*lifetime.packed, is_exact, awaited) if awaited else (*lifetime.packed, is_exact)
+
+
 def is_of_exact_value(sent):
     return len(sent) > EXACT_AT and sent[EXACT_AT]
 

@@ -43,6 +43,12 @@ VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
 # The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
 WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
 LIFETIME_CHANGED, LIFETIME_DEADLINE = 3, 4  # see Lifetime.packed
+LIFETIME_AWAITED: Final = 8  # see sent_lifetime; release 0.3.0 ignores it
+
+
+def awaited_by(lifetime: Sequence[int]) -> int:
+    """Return the supplier that a sent value names, or 0. See stale_values.py."""
+    return lifetime[LIFETIME_AWAITED] if len(lifetime) > LIFETIME_AWAITED else 0
 
 
 def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
@@ -232,8 +238,8 @@ def note_marks(
                     if changed_us := lifetime[LIFETIME_CHANGED]:
                         own.expired_by = changed_us if lifetime[LIFETIME_DEADLINE] <= clock else 0
                     own.supplier = place if is_needed else own.supplier if own.request else 0
-                if fields and own.request and own.supplier:  # the value brings a skipped write, which has left no mark
-                    own.add(origin, Mark(number, clock))
+                if fields and own.request and own.supplier and not awaited_by(fields[VALUE_LIFETIME]):
+                    own.add(origin, Mark(number, clock))  # the value brings a skipped write, which has left no mark
                 own.request = number if kind == WANTED else own.request if source == FROM_REMOTE else 0
                 if fields or kind in (SENT_VALUE, CHECKPOINT):
                     own.value = ValueMark(origin, number, clock)

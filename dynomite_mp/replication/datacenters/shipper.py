@@ -41,7 +41,7 @@ from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.deadlines import by_own_clock, offset_of
 from dynomite_mp.replication.datacenters.homes import moves_in
-from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.lifetime import Lifetime, sent_lifetime
 from dynomite_mp.replication.datacenters.origins import HAS_RANGES, RemoteShard, Slot, remote_origins, seq_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.results import AS_OVERWRITE, AS_VALUE, as_overwrites, computed_by
@@ -286,11 +286,13 @@ def by_first_key(writes: Sequence[Write]) -> dict[bytes, list[Write]]:
 
 def sent_value(
     key: bytes, writes: Sequence[Write], needed_at: int | None, contains: Mapping[int, int], lifetime: Lifetime,
-    *, is_exact: bool = False,
+    *, is_exact: bool = False, awaited: int = 0,
 ) -> Write:  # fmt: skip
     """Build the write that carries a whole value. Without writes it is an offer. `needed_at`: the place that is missing
-    the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow."""
-    return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, (*lifetime.packed, is_exact))), 0
+    the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow.
+    `awaited`: the supplier of a stale value; see stale_values.py."""
+    age = sent_lifetime(lifetime, is_exact, awaited)
+    return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, age)), 0
 
 
 def result_notes(

@@ -5,6 +5,7 @@ from copy import deepcopy
 import pytest
 
 from tests.kit.operations import Transaction
+from tests.sim.log import absent_writers
 from tests.sim.log.datacenters import datacenters, replied, settled
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
@@ -28,6 +29,11 @@ def test_a_key_survives_its_expiry_in_other_datacenters(seed):
 
 def test_a_renewal_brings_no_key_back_that_has_expired_by_a_later_deadline():
     assert problems_of(401) == []
+
+
+@pytest.mark.parametrize("seed", [1, 13, 16, 26, 71, 238])
+def test_the_values_of_other_datacenters_end_no_wait_for_an_unreachable_writer(seed):
+    assert absent_writers.problems_of(seed) == []
 
 
 @pytest.mark.slow
