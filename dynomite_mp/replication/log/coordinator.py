@@ -36,11 +36,13 @@ from dynomite_mp.protocol.log.messages import (
 )
 from dynomite_mp.protocol.log.slices import Strings, as_strings
 from dynomite_mp.protocol.log.unpacking import strings_in
+from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES
 from dynomite_mp.replication.datacenters.empty_leader import is_empty_leader
 from dynomite_mp.replication.datacenters.forwarding import Forwarding
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.outbox import Outbox
 from dynomite_mp.replication.log.outboxes import Outboxes
+from dynomite_mp.replication.log.peers import REMOTE_SILENCES
 from dynomite_mp.replication.log.recalls import GivenUp
 from dynomite_mp.replication.log.shards import Shard
 from dynomite_mp.replication.log.stream import Pending, Stream
@@ -227,7 +229,7 @@ class Coordinator:
 
     def _fail_over(self, forwarding: Forwarding) -> None:
         unsent, has_no_data = self._stream.unsent, self._is_filling or len(self.shard.members) == 1
-        if not (has_no_data or self._env.limits.reads_remote):
+        if not (has_no_data or self._env.limits.reads_remote) or self._expects_first_leader():
             return
         held = {key for run in self.outbox.runs() for write in run.payload for key in write[KEYS]}
         being_read: set[bytes] = set()
@@ -248,6 +250,17 @@ class Coordinator:
             else:
                 break
         unsent.extendleft(reversed(waiting))
+
+    def _expects_first_leader(self) -> bool:
+        """Return whether nothing shows a fault of the sole replica yet. A coordinator begins without a leader, also after
+        a switch. A write that failed over then would be concurrent with the writes of the other nodes."""
+        env, (member, *others) = self._env, self.shard.members
+        silences = REMOTE_SILENCES if self._is_filling else MEET_SILENCES  # a leader first hears the other datacenters
+        if self._last_leader or others or env.now_ms > min(silences * env.limits.silence_ms, env.limits.timeout_ms / 2):
+            return False
+        if (status := self._statuses().get(member)) is None:
+            return member == env.me or not env.peers.all[member].has_ended
+        return not (known(RemoteStatus, status.remote).is_filling if status.remote else is_empty_leader(status))
 
     def _withdraw_sent(self) -> None:
         """Withdraw the sent requests. Later requests are about to fail over, so these must not be sent again behind
