@@ -205,7 +205,19 @@ class Round:
             return _base_without(places, positions) | {slot(Slot.FILL, one): 1 for one in places}
         gives_up = self.mode is Mode.REPLACES and (is_first or is_last)  # a third datacenter may have those writes
         # This base has no keys. A shard that added them during the copy would undo the chosen side's deletions.
-        return _base_without(positions.remote, positions) if gives_up else {}
+        is_due = gives_up or (is_last and self._has_undone_base(positions))
+        return _base_without(positions.remote, positions) if is_due else {}
+
+    def _has_undone_base(self, positions: Positions) -> bool:
+        """Return whether the shard has taken the values of an earlier base, whose source is missing the shard's own.
+
+        Two shards that have given up writes may have kept different ones, which no vector shows. Each then takes the
+        other's values. So the values of the latest base count, and its shard needs a new base once it has changed them.
+        """
+        vectors = ((positions.now(place), seen) for place, seen in self.results.items())
+        bases = ((bases_beyond(mine, seen), bases_beyond(seen, mine)) for mine, seen in vectors)
+        is_merge = self.mode is Mode.MERGES and not self.logged
+        return is_merge and any(ours and theirs and max(ours) > max(theirs) for ours, theirs in bases)
 
     def result(self, positions: Positions, stored: Mapping[int, int]) -> dict[int, int]:
         """Return the origins of the last page. `stored` are those before it."""
