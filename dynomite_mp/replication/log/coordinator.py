@@ -252,8 +252,8 @@ class Coordinator:
         unsent.extendleft(reversed(waiting))
 
     def _expects_first_leader(self) -> bool:
-        """Return whether nothing shows a fault of the sole replica yet. A coordinator begins without a leader, also after
-        a switch. A write that failed over then would be concurrent with the writes of the other nodes."""
+        """Return whether nothing shows a fault of the sole replica yet. A coordinator begins without a leader, also
+        after a switch. A write that failed over then would be concurrent with the writes of the other nodes."""
         env, (member, *others) = self._env, self.shard.members
         silences = REMOTE_SILENCES if self._is_filling else MEET_SILENCES  # a leader first hears the other datacenters
         if self._last_leader or others or env.now_ms > min(silences * env.limits.silence_ms, env.limits.timeout_ms / 2):
