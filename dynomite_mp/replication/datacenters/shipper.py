@@ -5,7 +5,7 @@ If the log no longer reaches back that far, or if the receiver is empty, it wait
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, takewhile
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -172,8 +172,12 @@ class Shipper:
         return stream
 
     def on_replies(self, message: Replies) -> None:
-        if self._stream is not None and (message.origin, message.term) == (self._stream.origin, self._stream.term):
-            self._stream.on_replies(message)
+        """The receiver merges and commits the entries in order, so a reply confirms all earlier ones too."""
+        stream = self._stream
+        if stream is not None and (message.origin, message.term) == (stream.origin, stream.term):
+            last = max((number for number, _ in message.replies), default=0)
+            confirmed = [(number, None) for number in takewhile(lambda one: one <= last, stream.sent)]
+            stream.on_replies(message._replace(replies=confirmed))
 
     def _done(self, pending: Pending, _reply: bytes | None) -> None:
         self._in_flight_bytes -= pending.size_bytes

@@ -128,9 +128,8 @@ class Stream:
 
     def on_replies(self, message: Replies) -> None:
         """Handle the leader's replies. Replies that overtake the oldest request's reply do not postpone the inquiry
-        about it."""
-        is_oldest = not message.replies or message.replies[0][REPLY_NUMBER] == next(iter(self.sent), 0)
-        if is_oldest or not (self.leader and self._env.peers.is_current(self.leader)):
+        about it, or its repetition. Otherwise a lost reply would be missing for as long as the load lasts."""
+        if not message.replies or message.replies[0][REPLY_NUMBER] == next(iter(self.sent), 0):
             self._note_progress()
         for number, reply in message.replies:
             if (pending := self.sent.pop(number, None)) is not None:
