@@ -80,8 +80,8 @@ class Report(NamedTuple):
     """With `positions`: the highest clock of its replicas' entries."""
     flushes: dict[int, int] = {}
     """With `positions`: the id of the last delayed flush of each of its replicas, by slot."""
-    histories: dict[str, tuple[int, Sequence[tuple[int, int]]]] = {}
-    """For each shard that it leads: the id of its log, and its last terms with their first entries."""
+    histories: dict[str, tuple[int, Sequence[tuple[int, int]], int]] = {}
+    """For each shard that it leads: the id of its log, its last terms with their first entries, and its first entry."""
     has_set_aside: bool = False
     """Of a node that is no member: it has a file with writes that are set aside."""
 

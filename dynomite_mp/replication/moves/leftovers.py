@@ -46,10 +46,11 @@ def full_name(shard: Shard) -> str:
 def is_missing(shard: Shard, leaders: Iterable[Report], commits: Iterable[Commit]) -> bool:
     """Return whether the shard's latest leader is missing one of those entries."""
     histories = (one.histories.get(shard.name) for one in leaders)
-    log_id, terms = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, ()))
+    log_id, terms, oldest = max(filter(None, histories), key=lambda one: (one[0], one[1][-1][TERM]), default=(0, (), 0))
     ends = {term: following for (term, _), (_, following) in pairwise([*terms, (0, UNLIMITED)])}
-    # A log that starts anew from a datastore keeps its terms, and adds one that no election has given.
-    anew = max((first for term, first in terms if role_of(term) is not Role.LEADER), default=0)
+    # A log that starts anew from a datastore keeps its terms, and adds one that no election has given. It drops the
+    # entry of that term, so a term whose first entry remains is that of an isolated leader.
+    anew = max((first for term, first in terms if role_of(term) is not Role.LEADER and first < oldest), default=0)
 
     def is_held(own_id: int, term: int, seq: int) -> bool:
         is_forgotten = len(terms) >= TERMS_KEPT and seq < terms[0][FIRST_SEQ]

@@ -372,7 +372,8 @@ class LocalSteps:
             led = {one.shard.name: int(next_logs.holding_of(stored.map, node.dc, one)) for one in leading}
             elected = ((one.copy, one.role) for one in replicas if one in leading or is_exact(one))
             terms = ((copy, copy.log.last_terms(role.term)) for copy, role in elected if isinstance(role, Leader))
-            report = partial(report, histories={copy.name: (copy.ballot.log_id, own) for copy, own in terms})
+            histories = {copy.name: (copy.ballot.log_id, own, copy.log.first) for copy, own in terms}
+            report = partial(report, histories=histories)
             if stored.map.generation and not stored.map.target:
                 held = ((one.shard, next_logs.switched_ranges(stored.map, one)) for one in replicas)
                 report = partial(report, switched={shard.name: own for shard, own in held if own is not None})

@@ -66,7 +66,7 @@ def next_map(
         is_ready = are_heard and all(one and not one.waits_for for one in reports.values())
         return current.paused() if is_driver and is_due and is_ready else None
     if is_driver and are_prepared(reports):
-        logs = (log_id for one in reports.values() if one for log_id, _ in one.histories.values())
+        logs = (log_id for one in reports.values() if one for log_id, *_ in one.histories.values())
         return current.switched(max(wall_us(), *(one.clock_us for one in reports.values() if one)), logs)
     has_failed = not are_heard or any(one and one.has_failed for one in reports.values())
     is_over = (is_driver and has_failed) or waited_ms > patience_ms * (1 if is_driver else 1.5)

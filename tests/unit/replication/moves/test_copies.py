@@ -247,3 +247,20 @@ def test_a_new_datacenter_gets_each_value_once_over_a_slow_link(keys, size, rate
     assert world.remote_bytes < 1.3 * keys * size and "again" not in caplog.text
     assert world.run(30, world.is_settled), described(world)
     assert all(len(one) == keys for one in world.contents(None).values())
+
+
+def test_the_term_of_an_isolated_leader_sets_no_copy_aside():
+    world = MovingWorld(1, 2, limits=SMALL)
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    for number in range(KEYS):
+        assert runs.ask(world.members[0], "SET", f"k{number}", "v", level="DC_QUORUM") == b"OK"
+    new, source = add_rack(world, rate=5000)
+    assert world.run(5, lambda: len(new.store.keys.values) > 10)
+    (survivor,) = (one for one in world.members if one is not source)
+    source.kill()
+    world.run(2)
+    assert runs.ask(survivor, "INCR", "n", level="DC_ONE") == 1
+    source.start()
+    assert world.run(60, world.is_settled), described(world)
+    assert not new.has_set_aside and [len(keys) for keys in world.contents(None).values()] == [KEYS + 1] * 3
