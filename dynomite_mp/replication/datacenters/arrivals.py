@@ -4,7 +4,7 @@ Each write is merged by the datastore's rules (Conflicts). Concurrent writes wit
 in any order, and that is the end of it. Any others may leave the datacenters with different values. So the datacenter
 with the latest of those writes is asked for its whole value:
 
-    a write does not commute with a concurrent one    WANTED, to the datacenter with the latest write
+    a write does not commute with a concurrent one    WANTED, to the latest writer; as needed if a third could copy
     a late write may change its order with another    WANTED, to its sender (see write_times.py)
     a write builds on a key that is missing here      WANTED, to its sender; as needed unless the entry is early
     a write is dropped, because its key has expired   WANTED, to its sender; as needed if no write is concurrent
@@ -385,7 +385,8 @@ class Arrivals:
                 self._want(entry, key, entry.place, False)
             return []
         if not writes:
-            self._want(entry, key, entry.place, False, WHOLE)
+            is_outdated = bool(unseen) and not wins and self._window.has_third  # so the whole value would be ignored
+            self._want(entry, key, entry.place, False, OFFER if is_outdated else WHOLE)
             return []
         self._values[key], self._merger.expected[key] = False, None
         self._missing.remove((key,))

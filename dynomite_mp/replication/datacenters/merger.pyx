@@ -166,6 +166,12 @@ cdef class Merger:
         cdef bint wins = rival is not None and not is_later(rival, entry.clock, entry.origin)
         if merged is None and (rival is None or (wins and kind == RELOAD) or passed or is_expiry):
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
+        elif merged is None and wins and self.window.has_third:
+            # The key must wait, or a third datacenter's copy of it would undo the write. An offer still comes first.
+            _, _, form = self.to_want.get(key, (0, False, OFFER))
+            self.want(entry, key, entry.place, True, OFFER, False)
+            if key in self.to_want:
+                self.to_want[key] = entry.place, True, form
         if window is not None:
             window.has_skipped |= merged is None
             if merged is None and wins and not is_later(rival_of(found, ""), entry.clock, entry.origin):
