@@ -113,6 +113,7 @@ def test_large_values_on_a_slow_link_are_sent_once_and_cause_no_election():
             wait_for(lambda: all(stored(node, "EXISTS", "k2") for node in cluster.nodes), 60)
             assert links.sent_bytes() - before < 1.15 * 3 * 30 * MEGABYTE  # to the leader, and to both followers
             assert client.call("DEL", "k1", "k2") == 2 and client.call("APPEND", "k0", os.urandom(10 * MEGABYTE))
+            wait_for(lambda: all(stored(node, "STRLEN", "k0") == 20 * MEGABYTE for node in cluster.nodes), 60)
             cluster.wait_leading()
             before = links.sent_bytes()
             empty_and_sync(victim)
