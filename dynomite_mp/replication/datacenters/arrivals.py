@@ -21,8 +21,8 @@ with the latest of those writes is asked for its whole value:
     the same, with a third datacenter                 WANTED follows if it is ignored, and SENT_VALUE if it is taken
     a write arrives that has not seen SENT_VALUE      WANTED, to its sender; SENT_VALUE again if a write here is later
 
-Invariant: a key that waits for a value is sent only to a datacenter that needs it. The vector of that entry would claim
-the writes that the key is missing, so their writer would take the value and lose them. See stale_values.py.
+Invariant: a key that waits for a value is sent only to a datacenter that needs it, or with the name of its supplier.
+That entry's vector claims the missing writes, so their writer would otherwise lose them. See stale_values.py.
 
 A large value is offered first, so it does not travel again and again while both sides still write the key.
 If only the marks of a concurrent write are left, the rules cannot be exact. The arriving write is then applied, unless

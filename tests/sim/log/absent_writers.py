@@ -36,7 +36,7 @@ class AbsentWriter:
         self.late.start()
 
     def _renew_late(self):
-        """End with the writer cut off, just when the second datacenter has asked for its value."""
+        """End with the writer partitioned, just when the second datacenter has asked for its value."""
         world, writer = self.world, self.writer
         call(writer, "RPUSH", "k", "a")
         if self._happens("a distant deadline"):
