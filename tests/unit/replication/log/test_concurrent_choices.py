@@ -9,22 +9,17 @@ from tests.sim.log.overflows import LIMITS
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import leader, write
+from tests.unit.replication.log.test_lost_tables import lose_table
 
 
 def cut(one, other):
     return partition(one.world, [one.member], [other.member])
 
 
-def lose_table(machine):
-    log = leader(machine)._copy.log
-    log.index(log.last)
-    log.changes.reset(log.last)  # as at an overflow
-
-
 def overflow(machine):
     write(machine, *[f"SET filler:{machine.datacenter} {'x' * 2000}"] * 30)
     machine.world.run(0.5)
-    lose_table(machine)
+    lose_table(machine, is_trimmed=False)
 
 
 class Copies:
