@@ -47,7 +47,7 @@ from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.bulk import VALUES
-from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
+from dynomite_mp.replication.log.diagnosis import Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
@@ -306,10 +306,7 @@ class CatchUp:
         if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
             return None
         names = " and ".join(sorted({one.remote.datacenter for one in self._blocked}))
-        choices = [
-            Choice(f"writes of {env.datacenter} that {one.remote.datacenter} lacks", leader=one.target.leader)
-            for one in self._blocked
-        ]
+        choices = [self.floors.choice_of(one, env.datacenter) for one in self._blocked]
         return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)
 
     def decide(self, order: Decide) -> None:

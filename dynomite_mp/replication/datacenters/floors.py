@@ -18,10 +18,11 @@ from collections.abc import Mapping
 from functools import reduce
 
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
-from dynomite_mp.replication.datacenters.origins import UNNAMED_CLOCK, UNNAMED_SEQ, Slot, is_base, slot
+from dynomite_mp.replication.datacenters.origins import UNNAMED_CLOCK, UNNAMED_SEQ, Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.diagnosis import Choice
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 
@@ -79,6 +80,16 @@ class Floors:
         """Return the floors whose values an operator gives up by choosing that shard. The shard's own floor may have
         returned in the marks of a third datacenter's values."""
         return reduce(joined, (floor for floor, _ in self._copied(place)), self._positions.floor(place))
+
+    def choice_of(self, source: Shipper, own_datacenter: str) -> Choice:
+        """Return what an operator gives up by choosing that shard. This shard's positions go on claiming a third
+        datacenter's writes that the copy has undone, so that datacenter loses them too."""
+        place, name = source.remote.place, source.remote.datacenter
+        theirs = self._positions.shared(place, source.status.origins, place) if source.status else {}
+        places = {place_of(one) for one, last in self.given_up(place).items() if last > theirs.get(one, 0)}
+        others = {self._shippers[one].remote.datacenter for one in places & self._shippers.keys()} - {name}
+        writers = " and ".join([own_datacenter, *sorted(others)])
+        return Choice(f"writes of {writers} that {name} lacks", leader=source.target.leader)
 
     def spread(self) -> dict[int, int]:
         """Return the origins that end the orphaned floors, once all datacenters have fetched the changed keys."""

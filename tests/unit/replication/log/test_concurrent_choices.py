@@ -1,4 +1,4 @@
-"""Two datacenters give up their unnamed writes after one `recover --elect`, and keep different named ones."""
+"""What `recover --elect` gives up when there are three datacenters."""
 
 import pytest
 
@@ -73,3 +73,29 @@ def test_all_end_equal_although_each_copies_from_another_one(keeper_ahead_s, mon
         copies.run(receiver, source)
     monkeypatch.undo()
     settled(world)
+
+
+def choices_of(machine):
+    stuck = leader(machine).exchange.catch_up.diagnosis()
+    return [choice.gives_up for choice in stuck.choices] if stuck else []
+
+
+def test_a_choice_names_a_third_datacenter_until_the_chosen_side_has_its_writes():
+    world, chosen, loser, third = datacenters(3, limits=LIMITS)
+    connect_loser, connect_third = cut(chosen, loser), cut(chosen, third)
+    world.run(2.2)
+    write(third, "SET k v")
+    world.run(0.3)
+    connect_both = cut(loser, third)
+    overflow(chosen)
+    overflow(loser)
+    connect_loser()
+    assert world.run(15, lambda: choices_of(loser) and choices_of(chosen))
+    assert choices_of(loser) == ["writes of dc2 and dc3 that dc1 lacks"]
+    assert choices_of(chosen) == ["writes of dc1 that dc2 lacks"]
+    connect_third()
+    assert world.run(15, lambda: choices_of(loser) == ["writes of dc2 that dc1 lacks"])
+    loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+    connect_both()
+    settled(world)
+    assert [stored(one, "k") for one in (chosen, loser, third)] == [b"v"] * 3
