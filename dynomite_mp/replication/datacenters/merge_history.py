@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
-from dynomite_mp.protocol.log.entries import KEYS, Entry, Write, entry_of
+from dynomite_mp.protocol.log.entries import KEYS, WRITES, Entry, Write, entry_of
 from dynomite_mp.protocol.log.messages import REMOTE_PRESENT, REMOTE_WRITES
 from dynomite_mp.protocol.log.records import Request
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
@@ -101,6 +101,11 @@ class MergeHistory:
             if since > window.until:
                 self._begin(since)
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether the leader's next job may take several milliseconds, for which no finished reply should wait."""
+        return self._is_wanted or self.window.is_on_disk
+
     def next_job(self) -> Job[None] | None:
         return self._work() if self._is_wanted or self._former or self._has_more_to_forget else None
 
@@ -116,13 +121,15 @@ class MergeHistory:
             yield from self._copy.datastore.pause()
 
     def _read_slice(self) -> None:
-        log, count = self._copy.log, 0
-        least, self._last = min(log.last - self._last + 1, SLICE_ENTRIES), log.last  # it must gain on the log
-        while count < least and self.window.until < log.last:
+        """Read more entries than clients have appended since the last slice, or more writes."""
+        log, count, room = self._copy.log, 0, SLICE_WRITES_ON_DISK + 2 * self.own_writes
+        least, self._last = min(log.last - self._last + 1, SLICE_ENTRIES), log.last
+        while count < least and room > 0 and self.window.until < log.last:
             if not (page := log.read(self.window.until + 1)):
                 self._begin(log.first - 1)
             for entry in map(entry_of, page):
                 self.note(entry)
+                room -= sum(len(one[WRITES]) for one in entry.operations)
             count += len(page)
         self.window.flush()
 

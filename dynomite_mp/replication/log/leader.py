@@ -64,11 +64,9 @@ class Leader:
     """`term` is the epoch in which it was elected, or an `isolated_term`."""
 
     def __init__(self, env: Environment, shard: Shard, copy: LocalCopy, source: Source, term: int) -> None:
-        self._source = source
-        self._env = env
+        self._env, self._source, self._copy = env, source, copy
         self._shard, self._name = shard, shard.name
         self._majority = shard.majority
-        self._copy = copy
         self.term = term
         self.is_elected = role_of(term) is Role.LEADER
         self.exchange = Peering(env, shard, copy) if env.remote and self.is_elected else None
@@ -242,6 +240,8 @@ class Leader:
         if jumps != self._env.clock_jumps:  # the datastore may have taken keys for expired that are not
             raise DatastoreTrouble("this node's clock has jumped during a transaction, which is discarded")
         self._append(batch)
+        if self.exchange is not None and self.exchange.history.is_slow:  # replies leave only at the end of a turn
+            yield from self._copy.datastore.pause()
 
     def _append(self, batch: Batch) -> None:
         copy, entry, now_ms = self._copy, batch.entry, self._env.now_ms
