@@ -84,6 +84,8 @@ class Report(NamedTuple):
     """For each shard that it leads: the id of its log, its last terms with their first entries, and its first entry."""
     has_set_aside: bool = False
     """Of a node that is no member: it has a file with writes that are set aside."""
+    pinned_us: int = 0
+    """See Stored."""
 
 
 class Decided(NamedTuple):

@@ -41,11 +41,12 @@ from dynomite_mp.replication.log.shards import member_of
 from dynomite_mp.replication.moves.agreement import Proposal, accepting
 from dynomite_mp.replication.moves.answers import Answers
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode, described
+from dynomite_mp.replication.moves.exclusion import Exclusion
 from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
 from dynomite_mp.replication.moves.pauses import next_map, pause_obstacles, unheard
-from dynomite_mp.replication.moves.pinning import can_fill, differing, outnumbering, rings_of, unknown_racks
+from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of, unknown_racks
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
 from dynomite_mp.replication.moves.restored_files import has_copied_files, note_missed_switch
@@ -88,10 +89,8 @@ class Mover:
         self._highest = 0  # of the epochs of proposals
         self._has_voted = False  # since this start
         self.unmapped: dict[str, Report] = {}  # while there is no map, by address
-        self.excluding: set[str] = set()
-        """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
-        self._misplacing: set[str] = set()  # the addresses of peers with keys that list this node in another rack
-        self._unlisted: dict[str, float] = {}  # when nodes with keys that its seeds omit last listed it, by id
+        self.exclusion = Exclusion()
+        self._unlisted: dict[str, tuple[str, float]] = {}  # by id: the address and the last report; see `unlisted`
         self._unanswered: set[str] = set()  # the addresses of peers that have not reported on their connection
         self.was_removed = False
         self.last_pause = ""
@@ -103,6 +102,7 @@ class Mover:
         self._local = topology.local
         self._configured = ClusterMap.of_topology(topology)
         self._rings = rings_of(self._configured.layout) if not self._contacts else {}
+        self.exclusion.configure(self._configured, self._local.dc, self._local.rack)
 
     # ---- who it is
 
@@ -143,6 +143,11 @@ class Mover:
         return [address for address, report in self._peers_reports().items() if differing(self._rings, report.rings)]
 
     @property
+    def excluding(self) -> set[str]:
+        """Without a map: the addresses of peers that have keys, and cannot give them to this node's rack yet."""
+        return self.exclusion.peers
+
+    @property
     def omitted(self) -> list[str]:
         """Without a map: the nodes or racks that its seeds omit, if they could serve its keys without it."""
         if self.store.stored.pinned:
@@ -152,34 +157,10 @@ class Mover:
     @property
     def unlisted(self) -> list[str]:
         """Without a map: the ids of the running nodes with keys that list this one, and that its seeds may omit."""
-        running = (one for one, at_ms in self._unlisted.items() if self._now_ms < at_ms + OUTSIDER_MS)
-        return [] if self.map.version or self._contacts else list(running)
-
-    def _note_excluding(self) -> None:
-        """Note the peers that exclude this node. Nothing syncs a rack that was added only to its own nodes' seeds. Once
-        a peer lists the rack, and that peer's datacenter has its leaders, the log keeps reads away until the rack has
-        all keys."""
-        if self.store.stored.pinned or self.map.version:
-            # A node with keys gives way only if most peers have another rack at its address, as after a typing error.
-            misplacing = set() if self.map.version else self._misplacing & self._configured.ids.keys()
-            self.excluding = misplacing if 2 * len(misplacing) >= len(self._configured.nodes) else set()
-            return
-        node, nodes = self._host.log, self._configured.layout.nodes
-
-        def has_leaders(address: str) -> bool:
-            datacenter = nodes[self._configured.ids[address]].dc
-            shards = node.remote.get(datacenter, node.shards) if node is not None else ()
-            return node is None or all(any(map(can_fill, node.statuses(shard).values())) for shard in shards)
-
-        self.excluding = {
-            address
-            for address, report in self._peers_reports().items()
-            if (address in self.excluding and not has_leaders(address))
-            or (report.is_pinned and not self._is_listed_by(report))
-        }
-
-    def _is_listed_by(self, report: Report) -> bool:
-        return f"{self._local.dc}/{self._local.rack}" in report.rings
+        if self.map.version or self._contacts:
+            return []
+        since_ms, heard = self._now_ms - OUTSIDER_MS, self._unlisted.items()
+        return [one for one, (address, at_ms) in heard if at_ms > since_ms and self.unmapped[address].is_pinned]
 
     @property
     def is_map_fresh(self) -> bool:
@@ -301,13 +282,11 @@ class Mover:
             self._outsiders[address] = report, self._now_ms
         if not self.map.version:
             self.unmapped[address] = report
-            self._misplacing.discard(address)
-            if envelope.target and report.is_pinned and not self._is_listed_by(report):
-                self._misplacing.add(address)
+            self.exclusion.note_report(address, report, is_addressed=bool(envelope.target))
             if envelope.sender in self.map.participants:
                 self._unanswered.discard(address)
-            elif envelope.sender and report.is_pinned and self._is_listed_by(report):
-                self._unlisted[envelope.sender] = self._now_ms
+            elif envelope.sender and report.is_pinned and self.exclusion.is_listed_by(report):
+                self._unlisted[envelope.sender] = address, self._now_ms
         if report.wants_answer:
             self.answer(envelope, self._report())
 
@@ -408,7 +387,7 @@ class Mover:
     def act(self) -> None:
         self._now_ms = self._host.monotonic_us() / 1000
         self.store.save(self._with_doubt(self.store.stored))  # after a restart, the files no longer look copied
-        self._note_excluding()
+        self.exclusion.update(self.store.stored, self._peers_reports(), self._host.log)
         self._answers.tick()
         self._drive()
         self.steps.act(self._now_ms, self._participants_reports())
@@ -423,7 +402,7 @@ class Mover:
     def _report_ms(self) -> float:
         if self.map.target or self.steps.is_active:
             return min(self._limits.silence_ms / 2, IDLE_TICK_MS)
-        if not (self.is_member and all(map(self._is_listed_by, self._peers_reports().values()))):
+        if not (self.is_member and all(map(self.exclusion.is_listed_by, self._peers_reports().values()))):
             return IDLE_TICK_MS * 0.9
         if self.map.version:
             return IDLE_REPORT_MS
@@ -450,7 +429,8 @@ class Mover:
     def _report(self) -> Report:
         report = self.steps.report(self._participants_reports(), was_removed=self.was_removed)
         if not self.map.version:  # the state of its replicas would cause reports that nobody needs
-            report = Report(rings=self._rings, is_pinned=bool(self.store.stored.pinned))
+            is_pinned = bool(self.store.stored.pinned) and not self.exclusion.misses_keys
+            report = Report(rings=self._rings, is_pinned=is_pinned, pinned_us=self.store.stored.pinned_us)
         elif self.map.target and not (self.map.is_paused or report.waits_for) and self._is_driver:
             report = report._replace(waits_for=unheard(self.map, self.unreachable))
         if self.id in self.map.participants:

@@ -104,9 +104,10 @@ def abandoned(pinned: Nodes, topology: Topology) -> list[str]:
     return sorted(before - now) if len(before & now) > 1 or not has_replicas(topology) else []
 
 
-def to_pin(nodes: Nodes, pinned: Nodes, heard: Iterable[str]) -> Nodes:
-    """Return the nodes without the datacenters that have never answered under their names, which may be mistyped."""
-    names = {node.dc for node in pinned} | set(map(datacenter_of, heard))
+def to_pin(nodes: Nodes, pinned: Nodes, listing: Iterable[str]) -> Nodes:
+    """Return the nodes without the datacenters that have never listed this node. Those share no log with it, and their
+    names may be mistyped. `listing` are the ids of the nodes that do."""
+    names = {node.dc for node in pinned} | set(map(datacenter_of, listing))
     return tuple(node for node in nodes if node.dc in names)
 
 

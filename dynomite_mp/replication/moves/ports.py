@@ -81,6 +81,8 @@ class Stored:
     """The shards that have those keys again, by their full name."""
     empty_address: str = ""
     """The address under `servers` at which the datastore was empty when the node first used it."""
+    pinned_us: int = 0
+    """When it has pinned its nodes. Release 0.3.0 has stored no time, so its keys count as the earliest."""
 
     def encode(self) -> bytes:
         return json.dumps({"format": FORMAT, **asdict(self)}).encode()
@@ -103,7 +105,7 @@ class Stored:
                 union((first, last) for first, last in fields.get("given", ())),
                 OldWritesStep(fields.get("old_writes", 0)),
                 {name: _returned(*own) for name, own in dict(fields.get("returned", ())).items()},
-                fields.get("empty_address", ""),
+                fields.get("empty_address", ""), int(fields.get("pinned_us", 0)),
             )  # fmt: skip
         except (KeyError, TypeError, IndexError) as problem:
             raise ValueError(f"a field is missing or of a wrong type: {problem}") from None

@@ -214,8 +214,10 @@ class MapKeeper:
             store.save(stored)
         elif stored.pinned or ((has_written or has_new_writes) and self._knows_all_nodes):
             nodes = mover.map.nodes  # without the log, a peer may be of a release that sends no reports
-            pinned = nodes if node is None else to_pin(nodes, stored.pinned, (mover.id, *mover.reports))
-            store.save(replace(stored, pinned=pinned, id=mover.id))
+            listing = (mover.id, *mover.exclusion.listing(mover.reports))
+            pinned = nodes if node is None else to_pin(nodes, stored.pinned, listing)
+            pinned_us = stored.pinned_us if stored.pinned else self.service.wall_us()
+            store.save(replace(stored, pinned=pinned, id=mover.id, pinned_us=pinned_us))
 
     async def note_if_empty(self) -> None:
         if (address := datastore_address_of(self._context.config)) and (contents := await self.orders.contents()):
