@@ -27,6 +27,7 @@ TimedWrite = tuple[Any, ...]
 WHEN: Final = 0
 WRITE: Final = 1
 UNFOLDED_MOST: Final = 32
+POPPED: Final = "pop"  # see Conflicts.kind
 EXPIRY: Final = "expiry"  # see Conflicts.kind
 REPEATED_MOST: Final = 100_000
 """Writes that are repeated on top of a late overwrite. They run in one transaction, for which all clients wait."""

@@ -12,7 +12,7 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, CREATE, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD,
     REPLAY, CHECKPOINT, remembered, reminder_of,
 )
-from dynomite_mp.datastore.interface import REPEATED_MOST, UNFOLDED_MOST
+from dynomite_mp.datastore.interface import POPPED, REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.field_lifetimes import FieldLifetimes
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
@@ -75,12 +75,14 @@ cdef class KeyConflicts:
     cdef dict added                 # field: its increments and HSETNX since then, like `writes`
     cdef object lifetimes           # a FieldLifetimes, once a hand-over has met an expiring field
     cdef dict popped                # how often this side has popped each element from before the partition
+    cdef dict unmatched             # how often a pop has not found each element, because it has overtaken its push
 
     def __init__(self, bint has_partial_ids=True, bint folds=True):
         self.folds = folds
         self.has_partial_ids, self.deadline = has_partial_ids, 0
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
+        self.unmatched = {}
 
     def note_emptied(self):
         self.deadline = 0
@@ -101,8 +103,13 @@ cdef class KeyConflicts:
     def note(self, int64_t timestamp, tuple write, bint is_merged):
         if write[KIND] == CANCELLED:
             write = remembered(write)
+            if write[KIND] == MODIFY and not self.has_fork and PARSER.kind(write) == POPPED:
+                for element in () if is_merged else removed_elements(write, PARSER.parsed(write)):
+                    self.unmatched[element] = self.unmatched.get(element, 0) + 1    # until the pop itself follows
+                return
         kind = write[KIND]
         if kind == CANCELLED and is_merged:
+            self.unmatched.pop(write[EXPECTED], None)
             self.popped[write[EXPECTED]] = self.popped.get(write[EXPECTED], 0) - 1
         if self.stream is not None and (is_merged or kind == REPLAY) and is_about_stream(write):
             self.stream.note(write, kind != REPLAY)
@@ -132,6 +139,8 @@ cdef class KeyConflicts:
         elif action == "pop":
             for element in removed_elements(write, found):
                 self.popped[element] = self.popped.get(element, 0) + 1
+                if self.unmatched.get(element):
+                    self.unmatched[element] -= 1
         elif action == "push":
             for element in found.fields:
                 self.popped[element] = self.popped.get(element, 0) - 1
@@ -282,6 +291,8 @@ cdef class KeyConflicts:
             return self.stream_rules().merge(write)
         if action == "pop":
             return self.removed(write, found)
+        if action == "push" and self.unmatched:
+            return [write, *self.late_pops(write, found)]
         if kind == CREATE:
             return self.field_created(timestamp, write, found, now_ms)
         if action in ("assign", "add"):
@@ -379,6 +390,15 @@ cdef class KeyConflicts:
                 writes.append((MODIFY, database, keys, request(b"LREM", found.head[1], count, element), b"", 0))
         return writes
 
+    cdef list late_pops(self, tuple push, Parsed found):
+        """Remove the elements whose pops have overtaken this push."""
+        writes = []
+        for element in found.fields:
+            if self.unmatched.pop(element, 0):
+                writes += [(REPLAY, push[DATABASE], push[KEYS], request(b"LREM", found.head[1], 1, element), b"", 0),
+                           (CANCELLED, push[DATABASE], push[KEYS], b"", element, 0)]
+        return writes
+
     cdef list fields_changed(self, int64_t timestamp, tuple write, Parsed found, int64_t now_ms):
         cdef list kept = [], again = []
         cdef int64_t deadline
@@ -402,7 +422,8 @@ cdef class KeyConflicts:
         is_comparable = found.name == b"hincrby" and self.last == NEVER and not self.has_fork   # see merged_fields.py
         expected = write[EXPECTED] if is_comparable else b""
         merged = MODIFY, write[DATABASE], write[KEYS], request_of(found.head + kept), expected, write[DEADLINE]
-        may_find_nothing = self.last != NEVER and found.name in (b"hdel", b"zrem")
+        # Between datacenters, it may also have overtaken a write, or follow one of which only a mark is left.
+        may_find_nothing = (self.last != NEVER or not self.has_fork) and found.name in (b"hdel", b"zrem")
         return [reminder_of(merged), merged, *again] if may_find_nothing else [merged, *again]
 
 

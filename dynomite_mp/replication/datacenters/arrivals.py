@@ -31,7 +31,6 @@ WANTED and SENT_VALUE are writes in the log, so a change of leader loses neither
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -40,6 +39,7 @@ from dynomite_mp.datastore.work import Executed
 from dynomite_mp.protocol.log.entries import (
     CANCELLED,
     COMMAND,
+    CREATE,
     DATABASE,
     DEADLINE,
     EXPECT,
@@ -58,8 +58,9 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters import repeats, rollbacks
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead, judge
+from dynomite_mp.replication.datacenters import repeats
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead
+from dynomite_mp.replication.datacenters.doubted_values import has_lost_entries, has_unclaimed_copies, judge_doubted
 from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value, sent_lifetime
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
@@ -75,13 +76,12 @@ from dynomite_mp.replication.datacenters.marks import (
 )
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
-from dynomite_mp.replication.datacenters.origins import Slot, Sync, place_of, remote_origins, slot
+from dynomite_mp.replication.datacenters.origins import Sync, place_of, remote_origins
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
-from dynomite_mp.replication.datacenters.window import KeyWindow, Window
+from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
-from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
 
@@ -115,6 +115,7 @@ class Arrivals:
         self.sender_status: RemoteStatus | None = None
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
+        self._contains: dict[bytes, Seen] = {}  # the vectors of the taken values, which the window does not have yet
         self._unordered = Unordered(copy.datastore.flush_rules, window, self._marks, own, clock)
         self._is_copying = False
 
@@ -182,7 +183,9 @@ class Arrivals:
         self._want(entry, key, entry.place, False)
         unseen = marks.unseen(seen := {**entry.seen, entry.origin: entry.number})
         if is_replaced := marks.has_overwrite(seen):  # the sender's value would then undo a deletion
-            entry, self._merger.expected[key] = entry.without_keys(), None
+            entry = entry.without_keys()
+        if any(one.clock for one in unseen):  # those writes may have removed the key's last element
+            self._merger.expected[key] = None
         is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
@@ -192,8 +195,9 @@ class Arrivals:
             merged = self._merger.merge(entry, write)
             return rules.beside_unknown(merged, is_earlier) if unseen else merged
         # A write without effect would leave no mark, and its sender would take it for skipped.
-        mark = [(CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)] if is_replaced and write[KIND] == MODIFY else []
-        return [] if is_outdated else [*self._merger.merge(entry, write), *mark]
+        merged = [] if is_outdated else self._merger.merge(entry, write)
+        is_marked = not is_outdated and write[KIND] in (MODIFY, CREATE) and (is_replaced or merged)
+        return [*merged, (CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)] if is_marked else merged
 
     def take_copied(
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
@@ -229,7 +233,7 @@ class Arrivals:
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
             if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
-                lifetimes.replace(key, Lifetime(), None, now)
+                lifetimes.replace(key, Lifetime.of_copy(verdict.last_write(page.mine)), None, now)
             if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
                 self._stale.note(key, writes)
             elif away and (not verdict.repeats if verdict.takes else is_ahead(values.seen, page.mine, away)):
@@ -263,8 +267,9 @@ class Arrivals:
     def _judge_value(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, window: KeyWindow) -> Verdict:
         """If only a floor says that the source has written the key, this side's value may already be exact."""
         is_written = bool(theirs.known_beyond(joined(page.mine, self._marks[key].contains)))
-        may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or self._missing.supplier_of(key))
-        verdict = self._judge(page, key, theirs, window)
+        ours, asked = self._marks[key], self._missing.supplier_of(key)
+        may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or asked)
+        verdict = judge_doubted(page, key, theirs, ours, window, self._own, self._absent, asked, self._origins)
         if is_written or not (verdict.repeats and may_keep):
             return verdict
         is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats, page.values.seen)
@@ -291,23 +296,6 @@ class Arrivals:
 
     def _is_removal(self, value: Sequence[Write]) -> bool:
         return len(value) == 1 and self._datastore.conflicts().is_removal(value[0])
-
-    def _judge(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> Verdict:
-        ours, asked = self._marks[key], self._missing.supplier_of(key)
-        if theirs.supplier and page.mode is Mode.MERGES:
-            # A stale value wins only by a known write. A floor raises a mark's number, but not its clock.
-            merged = {one: self._origins.get(slot(Slot.CLOCK, one), 0) for one in theirs.writes}
-            theirs.limit({one: page.mine.get(one, 0) for one, at in merged.items() if theirs.writes[one].clock <= at})
-        own = rollbacks.positions_of_key(page.forks, theirs, page.indexed.get(key, Marks())) if page.forks else {}
-        if not own:
-            return judge(page, theirs, ours, window, self._own, self._absent, asked)
-        misses_write = not asked and rollbacks.misses_write(page.forks, theirs, page.indexed.get(key, Marks()))
-        ours = replace(ours, contains={one: last for one, last in ours.contains.items() if one not in own})
-        verdict = judge(page._replace(mine=page.mine | own), theirs, ours, window, self._own, self._absent, asked)
-        if misses_write and page.mode is Mode.MERGES and not theirs.unseen(joined(page.mine | own, ours.contains)):
-            return Verdict(sends=verdict.takes or verdict.sends, asks=verdict.asks)
-        # The value may be missing a write that its vector claims, and a third datacenter may have that write.
-        return verdict._replace(sends=True) if verdict.takes and UNLIMITED in own.values() else verdict
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
@@ -354,29 +342,27 @@ class Arrivals:
     def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields
         if (awaited := awaited_by(age)) == place_of(self._own):  # the value is missing a write of this shard
-            self._take_value_request(entry, key, awaited, True, WHOLE)
-            return []
+            if self._missing.supplier_of(key) != entry.place:
+                self._take_value_request(entry, key, awaited, True, WHOLE)
+                return []
+            awaited = 0
+            self._stale.end_wait(entry, key)  # each waits for the other
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
-        is_needed = needed_at == place_of(self._own) or (needed_at == EVERYWHERE and not self._has_lost_entries(entry))
+        is_everywhere = needed_at == EVERYWHERE and not has_lost_entries(self._origins, entry)
+        is_needed = needed_at == place_of(self._own) or is_everywhere
         window = self._window.keys.get(key) or KeyWindow()
         seen = {one: max(entry.seen.get(one, 0), contains.get(one, 0)) for one in (*entry.seen, *contains)}
         marks, known = self._marks.get(key), joined(seen, {entry.origin: entry.number})
         unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
         unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
-        may_be_better = unseen or unnamed or not is_of_exact_value(age)
-        may_be_better = may_be_better and (theirs.has_no_deadline or not self._awaits_only_writer(entry, key))
-        if may_be_better and lifetimes.of(key, now).outlasts(theirs, now):
-            _, form = self.to_send.get(key, (True, WHOLE))
-            self.to_send[key] = True, max(WHOLE, form)
+        if self._returns_own(entry, key, age, unseen, has_unnamed=bool(unnamed)):
             return []
         if self._may_get(unnamed):  # they cannot be repeated on top of it, so a later value needs them
             request = entry.place, is_needed and bool(self._missing.supplier_of(key)), WHOLE
             # Each answer goes to all datacenters, so a request for each value would double their number.
             if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
                 self._want(entry, key, *request)
-        if unnamed or (marks and marks.unseen_value(known) > entry.clock):
-            return []
-        if _has_later(entry, window):
+        if unnamed or (marks and marks.unseen_value(known) > entry.clock) or _has_later(entry, window):
             return []
         wins = window.skipped == {entry.origin: entry.number}  # it is the result of the latest write; see results.py
         is_replaced = any(item.write[KIND] in (OVERWRITE, RELOAD) for item in unseen)
@@ -389,7 +375,9 @@ class Arrivals:
             self._want(entry, key, entry.place, False, OFFER if is_outdated else WHOLE)
             return []
         self._values[key], self._merger.expected[key] = False, None
+        awaited = awaited or self._stale.still_awaited(entry, key, remote_origins(self._origins), seen)
         self._missing.remove((key,))
+        self._contains[key] = seen
         if marks:  # not before: the key's own value may be sent, and must claim no write of an ignored one
             marks.contains = seen
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
@@ -407,16 +395,28 @@ class Arrivals:
         repeated = repeats.repeated(self._datastore, value, again, now // 1000)
         return [(repeated, timestamp, pack((seen, sent_lifetime(lifetime, False, awaited))), FROM_REMOTE_VALUE)]
 
+    def _returns_own(
+        self, entry: Arrived, key: bytes, age: Sequence[int], unseen: Sequence[Item], *, has_unnamed: bool
+    ) -> bool:
+        """Send the key's own value in return if it is better than the sent one, and say so. See lifetime.pyx."""
+        own, theirs = self._merger.lifetimes.of(key, now := self._now_us), Lifetime.unpacked(age)
+        is_exact = not (unseen or has_unnamed) and is_of_exact_value(age)
+        may_outlast = not is_exact and (theirs.has_no_deadline or not self._awaits_only_writer(entry, key))
+        is_claimed = not (has_unnamed or self._datastore.flush_rules) and all(one.clock < own.decided for one in unseen)
+        if not ((is_claimed and own.has_later_write(theirs, now)) or (may_outlast and own.outlasts(theirs, now))):
+            return False
+        _, form = self.to_send.get(key, (True, WHOLE))
+        self.to_send[key] = True, max(WHOLE, form)
+        if not own.has_expired(now):
+            self._stale.end_wait(entry, key)
+        return True
+
     def _awaits_only_writer(self, entry: Arrived, key: bytes) -> bool:
         """Return whether the key waits for the sender's value, and no other datacenter is known to have written it.
         The window may have dropped such a write. A value that a renewal has found missing shows that there was one."""
         items = (self._window.keys.get(key) or KeyWindow()).unseen(0, {})
         writers = {item.origin for item in items} | self._marks.get(key, Marks()).known_beyond({}).keys()
         return self._missing.supplier_of(key) == entry.place and all(place_of(one) == entry.place for one in writers)
-
-    def _has_lost_entries(self, entry: Arrived) -> bool:
-        """Return whether the sender is missing entries of its own. Its checkpoint may still have their writes."""
-        return is_ahead(remote_origins(self._origins), {**entry.seen, entry.origin: UNLIMITED}, entry.place)
 
     def _may_get(self, missing: Sequence[Mark]) -> bool:
         """Return whether the sender is missing writes that its next value may have. A sender that waits for an operator
@@ -468,14 +468,16 @@ class Arrivals:
             for key, own in values.items():
                 if self._stale.is_known(key, own):
                     continue
-                contains = (self._marks.get(key) or self._window.keys.get(key) or KeyWindow()).contains
+                history = self._marks.get(key) or self._window.keys.get(key) or KeyWindow()
+                contains = self._contains.get(key, history.contains)
                 is_needed, form = self.to_send[key]
                 is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
                 lifetime.note_read(None if self._is_removal(own) else own[0][DEADLINE], now)
+                is_needed &= bool(contains) or not has_unclaimed_copies(self._origins, entry.seen)
                 needed_at, sent = sender if is_needed else None, () if is_offer else own
                 is_exact = not (self._is_copying or self._is_filling) and self._merger.is_exact(key, self._marks)
-                awaited = self._stale.note_sent(entry, key, own)
+                awaited = self._stale.note_sent(entry, key, own, has_expired=lifetime.has_expired(now))
                 writes.append(sent_value(key, sent, needed_at, contains, lifetime, is_exact=is_exact, awaited=awaited))
         for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")

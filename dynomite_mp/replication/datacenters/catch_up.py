@@ -348,7 +348,7 @@ class CatchUp:
     def _start(self, mode: Mode, sources: Sequence[Shipper], logged: Seen | None = None) -> None:
         new = rounds.new_round(mode, sources, logged, self._copy.origins)
         if mode is Mode.FILLS:
-            self._fills.prepare(new, sources, is_outdated=self._is_outdated)
+            self._fills.prepare(new, sources, is_outdated=self._is_outdated, has_served=self._has_served)
         self._round, self._interrupted, self._env.has_update = new.continuing(self._interrupted), None, True
         verb = "begins" if self._round is new else "continues"
         log.info("shard %s: a catch-up from %s %s", self._name, self.source, verb)
@@ -370,7 +370,9 @@ class CatchUp:
         return False
 
     def next_job(self) -> Job[None] | None:
-        own = self._round
+        if (own := self._round) is not None and own.awaits_table(self._copy.log):
+            self._copy.log.index_slice()
+            return self._copy.datastore.pause()
         if own is None or own.fetch is not None or not own.sources:
             return None
         needs_marks = self.forks or (own.has_keys is None and self._positions.copied_at(self._copy.log.last))
@@ -418,7 +420,7 @@ class CatchUp:
     def next_page(self) -> tuple[int, Seen | None] | None:
         """The source's place, and its vector unless the page needs no history."""
         own = self._round
-        if own is None or own.fetch is None or own.index not in own.arrived:
+        if own is None or own.fetch is None or own.index not in own.arrived or own.awaits_table(self._copy.log):
             return None
         return own.sources[0].shipper.remote.place, own.arrived[own.index].seen if own.has_keys else None
 
@@ -474,6 +476,7 @@ class CatchUp:
         origins |= own.decision if is_first else {}
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
+        page = page._replace(awaited_keys=own.awaited.get(own.index, ()))
         if is_last := self._advance(own, values):
             self._tried |= {shipper} if self._blocked else set()
             self._searched |= {own.search} if own.search else set()

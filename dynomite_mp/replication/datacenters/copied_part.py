@@ -2,6 +2,8 @@
 
 A source can stand in for a former one if it knows the origins of the copied values, and has the writes below their
 floors. Values with later writes have marks, so no older value replaces them. See floors.py.
+
+A shard may have served before its sync. If it can no longer name those writes, only a source that has them can go on.
 """
 
 from collections.abc import Collection, Mapping
@@ -34,6 +36,7 @@ class CopiedPart:
         for place, vector in vectors.items():
             needed = (unknown | paged) & without_replaced(held, stored, place).keys()
             places = {place_of(one) for one in needed if not vector.get(one)} & positions.sharing[place]
+            places |= {place} if _misses_own_writes(stored, positions.floor(place), vector) else set()
             if places := places | floors_beyond(stored, positions, place, vector):
                 self.missing |= places
                 self.behind.add(place)
@@ -42,6 +45,11 @@ class CopiedPart:
         assert source.status is not None
         place = source.remote.place
         return {**self._positions.shared(place, source.status.origins, place), source.status.origin: UNLIMITED}
+
+
+def _misses_own_writes(stored: Mapping[int, int], floor: Seen, vector: Seen) -> bool:
+    served = ((one, stored.get(slot(Slot.SERVED, one), 0)) for one in floor)
+    return any(min(last, floor[one]) > vector.get(one, 0) for one, last in served)
 
 
 def floors_beyond(stored: Mapping[int, int], positions: Positions, place: int, vector: Seen) -> set[int]:

@@ -62,7 +62,8 @@ class Page(NamedTuple):
     forks: Mapping[int, int] = {}
     """See rollbacks.py."""
     indexed: Mapping[bytes, Marks] = {}
-    """With forks: the marks of all writes of the shard's log."""
+    """The marks of all writes of the shard's log. Without forks, only of the keys in awaited_writes.py."""
+    awaited_keys: Sequence[bytes] = ()
     may_skip: bool = True
     """False: every write has a merge rule, so one that has left no mark had no effect."""
     is_whole: Callable[[Write], bool] | None = None
@@ -98,6 +99,12 @@ class Verdict(NamedTuple):
     """The place that has a write which the shard's positions will claim, and which the key may be missing."""
     may_wait: bool = False
     """This verdict drops one side's writes, which another shard may be able to keep. See deferrals.py."""
+
+    def last_write(self, mine: Seen) -> int:
+        """Return the clock of the taken value's latest write, or 0 if it has a new write of unknown time."""
+        if self.marks is None or not all(mark.clock for mark in self.marks.unseen(mine)):
+            return 0
+        return max([0, *(mark.clock for mark in self.marks.writes.values()), *(item.clock for item in self.repeats)])
 
 
 def judge(

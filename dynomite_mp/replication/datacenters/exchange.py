@@ -325,7 +325,7 @@ class Peering:
             missing = set((yield from self._copy.datastore.missing([key for key, _, _ in page.values.rows])))
             rows = [(key, writes, packed) for key, writes, packed in page.values.rows if key in missing]
             page = page._replace(values=page.values._replace(rows=rows))
-        values, history, marks = page.values, self.history, {}
+        values, history, marks, forks = page.values, self.history, {}, self.catch_up.forks
         if page.has_history:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
             keys = (key for key, _, _ in values.rows)
@@ -334,8 +334,8 @@ class Peering:
             given_up = self.catch_up.floors.given_up(page.place)
             for own in marks.values():
                 own.writes = own.known_beyond(given_up)
-        if page.has_history and (forks := self.catch_up.forks):
-            indexed = yield from rollbacks.all_marks(self._copy, self._positions, [key for key, _, _ in values.rows])
+        if page.has_history and (listed := [key for key, _, _ in values.rows] if forks else page.awaited_keys):
+            indexed = yield from rollbacks.all_marks(self._copy, self._positions, listed)
             page = page._replace(forks=forks, indexed=indexed)
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))

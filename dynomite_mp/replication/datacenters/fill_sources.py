@@ -150,10 +150,12 @@ class FillSources:
         statuses = (self._env.peers.status_of(one, shipper.remote.shard.name) for one in shipper.remote.shard.members)
         return any(one and (one.remains or (one.log_id and one.position > START)) for one in statuses)
 
-    def prepare(self, fill: Round, sources: Sequence[Shipper], *, is_outdated: bool) -> None:
+    def prepare(self, fill: Round, sources: Sequence[Shipper], *, is_outdated: bool, has_served: bool) -> None:
         """Tell a new full sync which of the shard's keys stay."""
         given_up = filter(self._is_given_up, self._shippers)
         fill.decision = {slot(Slot.GIVEN_UP, one.remote.place): self._number for one in given_up}
+        if has_served and not self._copy.origins.get(FILL, 0) % 2:
+            fill.decision[slot(Slot.SERVED, self._positions.origin)] = self._positions.last_written
         is_partial = not self._are_all_of(sources[0].remote.datacenter, sources)
         if is_outdated:
             fill.is_partial = is_partial

@@ -10,16 +10,22 @@ datacenter with the latest renewal loses nothing after that renewal, so the key 
 Those times cannot tell a value that has lost something from one that has expired as it would on a single server. So the
 sender also says whether its value is exact: it has all the writes that it claims, and none of them came too late. An
 exact value replaces any that has no other writes. So no receiver's value returns to the only writer of a key.
+
+A vector also claims the writes that its shard has skipped, and a write that came in a whole value leaves no item in the
+window. So a value carries the clock of its latest write too.
+
+Invariant: no value replaces one that has a later write without a merge rule, whatever the vectors claim.
 """
 
 from libc.stdint cimport int64_t
 
 from dynomite_mp.datastore.interface import EXPIRY
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY, remembered,
+    CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+    remembered,
 )
 
-EXACT_AT = 7                        # in a sent lifetime; release 0.3.0 ignores it
+EXACT_AT, WRITTEN_AT = 7, 9         # in a packed lifetime; release 0.3.0 ignores the fields from EXACT_AT on
 
 cdef int64_t NEVER = 1LL << 62, ABSENT = NEVER - 1
 
@@ -31,7 +37,8 @@ cdef int64_t deadline_us(deadline_ms) except? -1:
 
 
 def sent_lifetime(Lifetime lifetime, is_exact, awaited):
-    return (*lifetime.packed, is_exact, awaited) if awaited else (*lifetime.packed, is_exact)
+    packed = lifetime.packed
+    return (*packed[:EXACT_AT], is_exact, awaited, *packed[WRITTEN_AT:])
 
 
 def is_of_exact_value(sent):
@@ -49,6 +56,8 @@ cdef class Lifetime:
         cdef Lifetime new = Lifetime.__new__(Lifetime)
         (new.created, new.complete_since, new.cleared, new.changed, new.deadline, new.first_deadline,
          new.has_no_deadline) = packed[:7]
+        if len(packed) > WRITTEN_AT:
+            new.written, new.decided = packed[WRITTEN_AT], packed[WRITTEN_AT + 1]
         return new
 
     @staticmethod
@@ -66,10 +75,18 @@ cdef class Lifetime:
         new.deadline = new.first_deadline = deadline_us(deadline_ms or 0)
         return new
 
+    @staticmethod
+    def of_copy(int64_t written):
+        """Return the lifetime of a value from a catch-up, whose latest write has that clock. 0: it is unknown."""
+        cdef Lifetime new = Lifetime.__new__(Lifetime)
+        new.written = written
+        return new
+
     @property
     def packed(self):
-        return (self.created, self.complete_since, self.cleared, self.changed, self.deadline, self.first_deadline,
-                self.has_no_deadline)
+        fields = (self.created, self.complete_since, self.cleared, self.changed, self.deadline, self.first_deadline,
+                  self.has_no_deadline)
+        return (*fields, False, 0, self.written, self.decided) if self.written else fields
 
     cdef Lifetime copy(self):
         return Lifetime.unpacked(self.packed)
@@ -113,6 +130,15 @@ cdef class Lifetime:
             self.has_no_deadline |= self.created < self.deadline <= now      # it has expired during the transaction
         if is_change and kind != REPLAY and kind != EXPECT:
             self.note_change(write, clock, now, is_applied)
+        return 0
+
+    cdef int note_write(self, tuple logged, int64_t clock, int64_t now, label) except -1:
+        """`label`: see Conflicts.label; None if it is not known. The writes before the first noted one may be as late
+        as `now`."""
+        if logged[KIND] != EXPECT and (logged[KIND] != CANCELLED or logged[EXPECTED]):
+            self.written = max(self.written or now, clock)
+        if logged[KIND] == OVERWRITE or (logged[KIND] in (MODIFY, RELOAD) and label == ""):
+            self.decided = max(self.decided, clock)
         return 0
 
     cdef int note_change(self, tuple write, int64_t clock, int64_t now, bint is_applied) except -1:
@@ -160,6 +186,13 @@ cdef class Lifetime:
     def outlasts(self, Lifetime other not None, int64_t now):
         return min(self.first_deadline, other.first_deadline) <= now and self.rank(now) < other.rank(now)
 
+    def has_later_write(self, Lifetime other not None, int64_t now):
+        """After a deadline has passed, `outlasts` decides instead."""
+        return 0 < other.written < self.decided and not (self.has_expired(now) or other.has_expired(now))
+
+    cpdef bint has_expired(self, int64_t now) noexcept:
+        return self.first_deadline <= now
+
     cdef int64_t rank(self, int64_t now) noexcept:
         if self.has_no_deadline and self.created < self.deadline < NEVER:
             return NEVER            # even a missing key is better
@@ -184,14 +217,17 @@ cdef class Lifetime:
             new.note_absent(now)
         if new.created == ABSENT and first_repeated is not None:
             new.created = first_repeated
+        if first_repeated is not None:
+            new.written = max(new.written or now, self.written or now)
+            new.decided = max(new.decided, self.decided if self.decided >= first_repeated else 0)
         return new
 
 
 cdef class Lifetimes:
     """Those of the keys of one transaction. `before` gives what the window knows, which is missing this transaction."""
 
-    def __init__(self, before, kind_of):
-        self.before, self.kind_of = before, kind_of
+    def __init__(self, before, kind_of, label_of):
+        self.before, self.kind_of, self.label_of = before, kind_of, label_of
         self.merged, self.incomplete, self.by_key, self.known, self.replaced = [], set(), {}, {}, set()
 
     cpdef Lifetime of(self, bytes key, int64_t now, bint was_absent=False):
@@ -213,6 +249,7 @@ cdef class Lifetimes:
         own = self.by_key.get(key, [])
         for clock, write in own[noted:]:
             lifetime.note(write, clock, now, self.kind_of)
+            lifetime.note_write(write, clock, now, self.label_of(write) if write[KIND] in (MODIFY, RELOAD) else None)
         if key in self.incomplete:
             lifetime.complete_since = max(lifetime.complete_since, now)
         self.known[key] = lifetime, len(own)

@@ -15,6 +15,7 @@ from dynomite_mp.protocol.log.entries import (
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
+    MODIFY,
     REPLAY,
     REPLY,
     RESERVED,
@@ -43,12 +44,17 @@ VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
 # The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
 WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
 LIFETIME_CHANGED, LIFETIME_DEADLINE = 3, 4  # see Lifetime.packed
-LIFETIME_AWAITED: Final = 8  # see sent_lifetime; release 0.3.0 ignores it
+LIFETIME_AWAITED, LIFETIME_WRITTEN = 8, 9  # see sent_lifetime; release 0.3.0 ignores them
 
 
 def awaited_by(lifetime: Sequence[int]) -> int:
     """Return the supplier that a sent value names, or 0. See stale_values.py."""
     return lifetime[LIFETIME_AWAITED] if len(lifetime) > LIFETIME_AWAITED else 0
+
+
+def written_by(lifetime: Sequence[int], sent: int) -> int:
+    """Return the clock by which a whole value had all its writes. `sent`: when it was sent."""
+    return min(lifetime[LIFETIME_WRITTEN], sent) if len(lifetime) > LIFETIME_WRITTEN else sent
 
 
 def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
@@ -91,7 +97,7 @@ class Marks:
     value: ValueMark | None = None
     """The last whole value that a datacenter has sent after a conflict."""
     request: int = 0
-    """The number of the entry that has asked for the whole value, if nothing has happened to the key since."""
+    """The number of the entry that has asked for the whole value, until a whole value or an overwrite ends that."""
     contains: Seen = field(default_factory=dict)
     """The value has these writes, even if the shard's positions are lower."""
     supplier: int = 0
@@ -239,8 +245,12 @@ def note_marks(
                         own.expired_by = changed_us if lifetime[LIFETIME_DEADLINE] <= clock else 0
                     own.supplier = place if is_needed else own.supplier if own.request else 0
                 if fields and own.request and own.supplier and not awaited_by(fields[VALUE_LIFETIME]):
-                    own.add(origin, Mark(number, clock))  # the value brings a skipped write, which has left no mark
-                own.request = number if kind == WANTED else own.request if source == FROM_REMOTE else 0
+                    written = written_by(fields[VALUE_LIFETIME], clock)
+                    own.add(origin, Mark(number, written))  # the value brings a skipped write, which has left no mark
+                if kind == WANTED:
+                    own.request = number
+                elif source != FROM_REMOTE:  # a client's change builds on the value that was to be replaced
+                    own.request, own.supplier = own.request if kind == MODIFY and not fields else 0, 0
                 if fields or kind in (SENT_VALUE, CHECKPOINT):
                     own.value = ValueMark(origin, number, clock)
                     own.contains = fields[VALUE_CONTAINS] if fields else own.contains

@@ -4,7 +4,7 @@ enough. arrivals.py asks for their whole values."""
 cimport cython
 from libc.stdint cimport int64_t
 
-from dynomite_mp.datastore.interface import EXPIRY
+from dynomite_mp.datastore.interface import EXPIRY, POPPED
 from dynomite_mp.replication.datacenters.lifetime cimport Lifetime, Lifetimes
 from dynomite_mp.replication.datacenters.window cimport Concurrent, Item, KeyWindow, Window, is_later, marked
 
@@ -66,7 +66,7 @@ cdef class Merger:
     def __init__(self, Window window not None, datastore, missing, own, now_ms, note_conflict):
         self.window, self.datastore, self.new = window, datastore, datastore.conflicts
         self.own, self.now_ms, self.missing, self.has_missing = own, now_ms, missing, missing.has_any
-        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind)
+        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind, window.label)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
         self.to_offer, self.early = set(), {}
 
@@ -121,6 +121,9 @@ cdef class Merger:
             self.lifetimes.merged += (entry.clock, merged)
         if self.has_missing and OVERWRITE in [one[KIND] for one in merged]:     # as MissingValues.note will
             self.missing.remove(write[KEYS])
+        if entry.is_early and write[KIND] == MODIFY and self.window.kind(write) == POPPED:
+            # It may have overtaken the push of its element.
+            merged = [own for one in merged for own in ([reminder_of(one), one] if one[KIND] == MODIFY else [one])]
         if entry.is_early:          # whatever it has done here, the writes that it has overtaken conflict with it
             return [*merged, (CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)]
         return merged
@@ -163,7 +166,7 @@ cdef class Merger:
             self.expected[key] = key in entry.present if is_known else None
             if entry.is_early and key in entry.present:
                 self.early[key] = entry.present[key]
-        cdef bint wins = rival is not None and not is_later(rival, entry.clock, entry.origin)
+        cdef bint wins = rival is not None and is_latest(entry, rival, window)
         if merged is None and (rival is None or (wins and kind == RELOAD) or passed or is_expiry):
             self.want(entry, key, entry.place, True, OFFER, passed or is_expiry)
         elif merged is None and wins and self.window.has_third:
@@ -263,6 +266,11 @@ cdef class Merger:
         cdef bint has_passed = key in self.deadlines and self.deadlines[key] <= self.now_ms
         has_passed = has_passed or (window is not None and window.lifetime.first_deadline <= now)
         return has_passed and self.lifetimes.of(key, now, was_absent).has_no_deadline
+
+
+cdef bint is_latest(Arrived entry, Item rival, KeyWindow window) noexcept:
+    """A later write may also have come in a whole value."""
+    return not is_later(rival, entry.clock, entry.origin) and window.lifetime.decided <= entry.clock
 
 
 cdef bint is_expired(list merged) except -1:

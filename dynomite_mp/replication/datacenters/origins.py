@@ -69,6 +69,7 @@ class Slot(IntEnum):
     UNNAMED = 25  # the last entry with a page that has raised a copied floor; with 1, that page's clock
     UNSENT = 26  # the last entry with writes by a leader that knew of no other datacenter; see unsent_entries.py
     UNCLEAN = 27  # the entry behind which such a leader has begun after an unclean election
+    SERVED = 28  # of an own origin: its last entry with writes before the shard began a full sync; see copied_part.py
 
 
 class Sync(IntEnum):

@@ -275,6 +275,13 @@ class Positions:
         number = self._copy.log.highest_number_of(seq)
         return min(number, following.get(WRITTEN, number))
 
+    @property
+    def last_written(self) -> int:
+        """The number of the last entry with writes of the shard's clients."""
+        log = self._copy.log
+        number = log.number_of(log.last)
+        return number if self._has_own_writes(log.last) else self._written(self._seen_at(log.last), log.last)
+
     def last_sent_to(self, seen: Seen) -> int:
         """Return the last entry whose own writes that vector has."""
         log = self._copy.log

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, Datastore, TimedWrite
+from dynomite_mp.datastore.interface import EXPIRY, MANY_COMMANDS, POPPED, Datastore, TimedWrite
 from dynomite_mp.protocol.log.entries import (
     CHECKPOINT,
     DEADLINE,
@@ -20,7 +20,6 @@ from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
 OVERWRITTEN: Final = "overwrite"
-POPPED: Final = "pop"  # see Conflicts.kind
 
 
 def standing(

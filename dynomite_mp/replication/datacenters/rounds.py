@@ -10,6 +10,7 @@ from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import COMMAND, Write
 from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.copy import FULL, Cursor, Pass
+from dynomite_mp.replication.datacenters.awaited_writes import awaited_keys, is_indexed
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.marks import Seen, joined
@@ -17,6 +18,7 @@ from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of,
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_BYTES, PAGE_KEYS_MOST
+from dynomite_mp.replication.log.entry_log import EntryLog
 
 log = logging.getLogger("dynomite_mp.io")
 
@@ -73,6 +75,7 @@ class Round:
     deferrals: Deferrals | None = None
     ended: Shipper | None = None  # the last source that has sent all its pages
     began_as: object = None  # see `continuing`
+    awaited: dict[int, list[bytes]] = field(default_factory=dict)  # by page; see awaited_writes.py
 
     def continuing(self, interrupted: "Round | None") -> "Round":
         """Return the interrupted round if it began exactly as this new one, and otherwise this one. Its cursor is still
@@ -111,12 +114,18 @@ class Round:
         takes_all = which == Keys.CHANGED and self.is_full and not self.has_keys
         scanned = self.results.get(self.sources[0].shipper.remote.place, {}) if takes_all else {}
         self.fetch = fetch._replace(is_portable=self.is_portable, scanned=scanned)
-        self.index, self.arrived, self.rest, self.moved_ms = 0, {}, [], now_ms
+        self.index, self.arrived, self.awaited, self.rest, self.moved_ms = 0, {}, {}, [], now_ms
         return self.fetch
 
     def on_values(self, values: RemoteValues) -> None:
         if self.fetch is not None and values.scan == self.fetch.scan and values.number >= self.index:
             self.arrived.setdefault(values.number, values)
+            if self.mode is Mode.MERGES and (keys := awaited_keys(values, self.fetch.place)):
+                self.awaited[values.number] = keys
+
+    def awaits_table(self, entries: EntryLog) -> bool:
+        """Return whether the next page needs entries that the table of changed keys does not have yet."""
+        return self.fetch is not None and self.index in self.awaited and not is_indexed(entries)
 
     def check_timeout(self, now_ms: float, silence_ms: int, part_ms: float) -> None:
         """Request a lost page again. `part_ms`: when the last part of a page has arrived. The timeout doubles, because
@@ -173,6 +182,7 @@ class Round:
         if self.rest:
             self.arrived[self.index], self.rest = values._replace(rows=self.rest), []
             return None
+        self.awaited.pop(self.index, None)
         self.index, self.moved_ms, self.failures = self.index + 1, now_ms, 0
         if values.cursor is None:
             self._end_fetch()

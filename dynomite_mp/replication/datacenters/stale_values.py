@@ -5,12 +5,14 @@ good, so the other datacenters make their values equal without it. The supplier 
 then win.
 
 Invariant: a stale value ends no wait. Its SENT_VALUE names the supplier. The sender and each receiver ask the supplier
-again, and the supplier ignores the value.
+again, and the supplier ignores the value. If two shards wait for each other, the value with the later write counts.
 """
 
 from collections.abc import Collection, Sequence
 
 from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.replication.datacenters.copied_values import is_ahead
+from dynomite_mp.replication.datacenters.marks import WANTED_FORM, Seen
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 
@@ -34,10 +36,23 @@ class StaleValues:
         self.note(key, value)
         self._merger.want(entry, key, supplier, True, WHOLE)
 
-    def note_sent(self, entry: Arrived, key: bytes, value: Sequence[Write]) -> int:
-        """Return the supplier that a sent value names, or 0. If two shards wait for each other, one value counts."""
+    def still_awaited(self, entry: Arrived, key: bytes, mine: Seen, seen: Seen) -> int:
+        """Return the key's supplier, or 0, if a third datacenter's value with the vector `seen` may be stale too."""
         supplier = self._missing.supplier_of(key)
-        if supplier in (0, entry.place):
+        return supplier if supplier != entry.place and is_ahead(mine, seen, supplier) else 0
+
+    def end_wait(self, entry: Arrived, key: bytes) -> None:
+        """End the key's wait if the sender is its supplier. Call this when the sender has no better value."""
+        if self._missing.supplier_of(key) == entry.place:
+            self._missing.remove((key,))
+        if self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
+            del self._merger.to_want[key]
+
+    def note_sent(self, entry: Arrived, key: bytes, value: Sequence[Write], *, has_expired: bool) -> int:
+        """Return the supplier that a sent value names, or 0. After a deadline has passed, the supplier's value may be
+        the less complete one. The supplier then compares the two; see lifetime.pyx."""
+        supplier = self._missing.supplier_of(key)
+        if not supplier or (supplier == entry.place and has_expired):
             return 0
         self.wait(entry, key, supplier, value)
         return supplier

@@ -91,6 +91,7 @@ cdef class Window:
     cdef KeyWindow note_copied(self, Item item, reply)
     cdef KeyWindow note_own(self, Item item)
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply)
+    cdef int note_skipped_write(self, KeyWindow window, Item value, int64_t clock) except -1
     cdef str label_of(self, tuple write)
     cdef KeyWindow add(self, Item item)
 

@@ -17,7 +17,7 @@ from collections import deque
 
 from dynomite_mp.replication.datacenters.marks import (
     VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, WANTED_PLACE, Mark,
-    Marks, writes_of_values,
+    Marks, awaited_by, joined, writes_of_values, written_by,
 )
 from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.datacenters.write_times import timed_operations
@@ -344,6 +344,7 @@ cdef class Window:
             elif found:
                 window.lifetime.note_found(found)
             window.lifetime.note(write, clock, now, self.kind)
+            window.lifetime.note_write(write, clock, now, item.label)
         if window.lifetime.first_deadline <= now and (source != OWN or write[KIND] >= SENT_VALUE):
             self.expired.add(key)
         return 0
@@ -448,9 +449,11 @@ cdef class Window:
         kind = item.shared[KIND]
         if is_value and self.has_third and kind != REPLAY:
             item.is_write = False
-            window = self.add(item)
+            window, fields = self.add(item), unpack(reply)
+            if window.was_needed and not awaited_by(fields[VALUE_LIFETIME]):
+                self.note_skipped_write(window, item, written_by(fields[VALUE_LIFETIME], item.clock))
             note_value(window, item)
-            window.contains = unpack(reply)[VALUE_CONTAINS]
+            window.contains = fields[VALUE_CONTAINS]
             return window
         if not is_value and (self.has_third or kind == CANCELLED):
             item.label = self.label_of(item.as_write())
@@ -461,6 +464,15 @@ cdef class Window:
         if window is not None and not is_value and (kind == OVERWRITE or kind == MODIFY):
             self.add(item)
         return window
+
+    cdef int note_skipped_write(self, KeyWindow window, Item value, int64_t clock) except -1:
+        """Mark the write that this value has brought, as note_marks does. That write has left no item, so a concurrent
+        value without it would seem to have all writes."""
+        window.marks, self.has_marks = window.marks or Marks(), True
+        window.marks.add(value.origin, Mark(value.number, clock))
+        if window.marks.unlogged is not None:
+            window.marks.unlogged = joined(window.marks.unlogged, {value.origin: value.number})
+        return 0
 
     cdef str label_of(self, tuple write):
         if write[KIND] == CANCELLED and not write[EXPECTED]:  # see Arrivals.merge

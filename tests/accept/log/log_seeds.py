@@ -25,6 +25,7 @@ from tests.sim.log import (
     power_cuts,
     rolling_partitions,
     single_writers,
+    sparse_writes,
     wrong_clocks,
 )
 from tests.sim.log.mutants import MUTANTS
@@ -64,6 +65,7 @@ WIDE = {
     "overflows": overflows.problems_of,
     "power_cuts": power_cuts.problems_of,
     "rolling_partitions": rolling_partitions.problems_of,
+    "sparse_writes": sparse_writes.problems_of,
     "wrong_clocks": wrong_clocks.problems_of,
 }
 PARTS = [*PLANS, *WIDE, "mutants"]

@@ -107,9 +107,9 @@ class RollingPartitions:
         self._judge()
 
 
-def problems_of(seed):
+def problems_of(seed, kind=RollingPartitions):
     """Return what is wrong with one run, followed by its events; nothing if it is clean."""
-    run = RollingPartitions(seed)
+    run = kind(seed)
     try:
         run.go()
     except Exception:  # an invariant of the product

@@ -1,0 +1,60 @@
+"""Three datacenters are partitioned in turn, and no later write hides a wrong merge. In the simulator."""
+
+import pytest
+
+from tests.sim.log.datacenters import datacenter_of, datacenters, settled
+from tests.sim.log.runs import partition
+from tests.sim.log.scripts import stored
+from tests.sim.log.sparse_writes import problems_of
+from tests.unit.replication.log.test_catch_up import isolate, write
+
+REMOVALS = {
+    "LPOP": ("RPUSH {} old kept", "LPOP {}", "RPUSH {} new"),
+    "HDEL": ("HSET {} old v kept v", "HDEL {} old", "HSET {} new v"),
+    "ZREM": ("ZADD {} 1 old 2 kept", "ZREM {} old", "ZADD {} 3 new"),
+}
+
+
+@pytest.mark.parametrize(("creation", "removal", "addition"), REMOVALS.values(), ids=REMOVALS)
+def test_a_removal_that_finds_nothing_in_a_copied_value_does_not_count_as_skipped(creation, removal, addition):
+    world, one, copier, third = datacenters(3)
+    keys = [f"k{number}" for number in range(8)]
+    write(one, *map(creation.format, keys))
+    settled(world)
+    heal = isolate(copier)
+    write(one, "INCR other")
+    world.run(0.7)
+    heal()
+    heal = partition(world, datacenter_of(world, one))
+    write(third, *map(removal.format, keys), *map(addition.format, keys))
+    world.run(3)
+    heal()
+    heal = partition(world, datacenter_of(world, third))
+    for key in keys:
+        write(one, removal.format(key))
+        world.run(0.3)
+    world.run(3)
+    heal()
+    settled(world)
+    assert [sorted(stored(one, key)) for key in keys] == [[b"kept", b"new"]] * len(keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [159, 181, 204])
+def test_the_latest_write_and_all_elements_remain(seed):
+    assert problems_of(seed) == []
+
+
+@pytest.mark.parametrize(("creation", "removal", "addition"), REMOVALS.values(), ids=REMOVALS)
+def test_a_removal_that_overtakes_the_addition_of_its_element_still_counts(creation, removal, addition):
+    world, adder, remover, late = datacenters(3)
+    world.stall(datacenter_of(world, adder), datacenter_of(world, late), 3.5)
+    write(adder, creation.format("k"))
+    world.run(0.2)
+    world.stall(datacenter_of(world, adder), datacenter_of(world, remover), 3.3)
+    world.stall(datacenter_of(world, late), datacenter_of(world, remover), 6)
+    write(remover, removal.format("k"))
+    assert world.run(10, lambda: stored(late, "k"))
+    world.run(0.2)
+    assert list(stored(late, "k")) == [b"kept"]
+    settled(world)
