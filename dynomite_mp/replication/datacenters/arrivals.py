@@ -403,10 +403,10 @@ class Arrivals:
         is_exact = not (unseen or has_unnamed) and is_of_exact_value(age)
         may_outlast = not is_exact and (theirs.has_no_deadline or not self._awaits_only_writer(entry, key))
         is_claimed = not (has_unnamed or self._datastore.flush_rules) and all(one.clock < own.decided for one in unseen)
-        if not ((is_claimed and own.has_later_write(theirs, now)) or (may_outlast and own.outlasts(theirs, now))):
+        is_later = is_claimed and own.has_later_write(theirs, entry.clock, now)
+        if not (is_later or (may_outlast and own.outlasts(theirs, now))):
             return False
-        _, form = self.to_send.get(key, (True, WHOLE))
-        self.to_send[key] = True, max(WHOLE, form)
+        self.to_send[key] = True, PORTABLE if self.to_send.get(key, ())[1:] == (PORTABLE,) else WHOLE
         if not own.has_expired(now):
             self._stale.end_wait(entry, key)
         return True

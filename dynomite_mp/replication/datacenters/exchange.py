@@ -13,7 +13,6 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log import messages
@@ -62,14 +61,13 @@ from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes,
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
 from dynomite_mp.replication.datacenters.undelivered import UndeliveredWrites
-from dynomite_mp.replication.datacenters.write_times import EntryClock, runs_of
+from dynomite_mp.replication.datacenters.write_times import RANKS, EntryClock, runs_of
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.shards import Shard
 
 log = logging.getLogger("dynomite_mp.io")
 
-RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
 
 

@@ -35,8 +35,9 @@ class Lifetime:
         """Record that the whole value was read. It has that deadline, or 0; None: there is no key."""
     def outlasts(self, other: Lifetime, now: int) -> bool:
         """Return whether this value must not be replaced by the other one."""
-    def has_later_write(self, other: Lifetime, now: int) -> bool:
-        """Return whether this value has a write without a merge rule that is later than all writes of the other."""
+    def has_later_write(self, other: Lifetime, sent: int, now: int) -> bool:
+        """Return whether this value has a write without a merge rule that is later than all writes of the other.
+        `sent` is the clock of the other's entry."""
     def has_expired(self, now: int) -> bool:
         """Return whether a deadline of the key has passed in any datacenter, since its last overwrite."""
     def first_to_count(self, writes: Iterable[tuple[int, Write]], now: int) -> int:

@@ -20,6 +20,7 @@ Invariant: no value replaces one that has a later write without a merge rule, wh
 from libc.stdint cimport int64_t
 
 from dynomite_mp.datastore.interface import EXPIRY
+from dynomite_mp.replication.datacenters.write_times import RANKS
 from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, CREATE, DEADLINE, EXPECT, EXPECTED, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
     remembered,
@@ -186,9 +187,10 @@ cdef class Lifetime:
     def outlasts(self, Lifetime other not None, int64_t now):
         return min(self.first_deadline, other.first_deadline) <= now and self.rank(now) < other.rank(now)
 
-    def has_later_write(self, Lifetime other not None, int64_t now):
-        """After a deadline has passed, `outlasts` decides instead."""
-        return 0 < other.written < self.decided and not (self.has_expired(now) or other.has_expired(now))
+    def has_later_write(self, Lifetime other not None, int64_t sent, int64_t now):
+        """After a deadline has passed, `outlasts` decides instead. A write never counts against its own datacenter."""
+        is_later = 0 < other.written < self.decided and self.decided % RANKS != sent % RANKS
+        return is_later and not (self.has_expired(now) or other.has_expired(now))
 
     cpdef bint has_expired(self, int64_t now) noexcept:
         return self.first_deadline <= now

@@ -393,6 +393,8 @@ cdef class Window:
             self.apply(key, unpack(note))
         if omitted is not None:
             self.omitted[key] = omitted
+            if key in self.keys:
+                (<KeyWindow>self.keys[key]).lifetime.written = 0
         return len(notes) + 1
 
     def omitted_marks(self, bytes key, origins):

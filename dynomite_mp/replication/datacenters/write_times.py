@@ -29,6 +29,7 @@ AHEAD: Final = RESET | 3
 """In Entry.seen: by how much the entry's clock is ahead of the wall clock. It is odd, like an origins.Slot."""
 STEP, EQUAL_AT = RESET | 5, RESET | 7
 """In Entry.seen of a cache: EntryClock.step, and the time at which the wall clock catches up with that step."""
+RANKS: Final = 16  # the lowest digits of a clock are its datacenter's, so two datacenters never have the same one
 NOISE_US: Final = 1000
 FAR_US: Final = 1_000_000
 DELAY_US: Final = 100_000

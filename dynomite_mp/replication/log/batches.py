@@ -20,6 +20,7 @@ from dynomite_mp.datastore.work import Executed, Work
 from dynomite_mp.protocol.log.entries import (
     AT_ONE,
     AT_QUORUM,
+    FROM_REMOTE_VALUE,
     KEYS,
     OVERWRITE,
     Entry,
@@ -49,12 +50,12 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.protocol.log.slices import as_writes
-from dynomite_mp.replication.datacenters.exchange import RANKS, Peering
+from dynomite_mp.replication.datacenters.exchange import Peering
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.origins import remote_origins
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import result_notes
-from dynomite_mp.replication.datacenters.write_times import EntryClock
+from dynomite_mp.replication.datacenters.write_times import RANKS, EntryClock
 from dynomite_mp.replication.log.batch import Answer, Batch
 from dynomite_mp.replication.log.checkpoint import checkpoint
 from dynomite_mp.replication.log.environment import Environment
@@ -345,6 +346,8 @@ class Batches:
         merged = yield from self._exchange.merge(batch.arrivals, origin, request, batch.origins)
         for writes, timestamp, reply, source in merged:
             batch.add(self._executor.prepare_writes(writes), origin, request.number, timestamp, reply, source)
+            if source == FROM_REMOTE_VALUE:  # only a later transaction can tell whether the value has expired here
+                batch.most_bytes = 0
         if batch.arrivals is not None:  # so that a restart sends them too
             batch.journal.update(batch.arrivals.to_send)
         batch.remote_writes += len(request.payload[REMOTE_WRITES])

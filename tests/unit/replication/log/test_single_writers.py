@@ -10,7 +10,7 @@ from tests.sim.log.datacenters import datacenters, replied, settled
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
 from tests.sim.log.single_writers import SingleWriters, problems_of
-from tests.unit.replication.log.test_catch_up import write
+from tests.unit.replication.log.test_catch_up import leader, write
 
 CASES = {
     "a waiting key is not returned to its only writer": 36,
@@ -66,3 +66,24 @@ def test_a_refill_that_arrives_after_the_former_deadline_leaves_all_datacenters_
     heal()
     settled(world)
     assert value and stored(creator, "k") in ([value, None] if concurrent else [value])
+
+
+def test_a_write_finds_no_whole_value_that_expires_during_its_transaction():
+    world, writer, other = datacenters(2)
+    write(writer, "SET k a PX 300")
+    world.run(0.15)
+    world.stall([writer.member], [other.member], 0.4)
+    write(writer, "PEXPIRE k 4000")
+    assert world.run(1, lambda: leader(other)._copy.missing.has_any)
+    world.cut.add((writer.member, other.member))  # the value and the next write are then sent again together
+    world.run(0.3)
+    replied(writer, Transaction([(b"APPEND", b"k", b"b"), (b"PERSIST", b"k")]))
+    serve = other.store.serve
+
+    def serve_late(connection, payload, now_ms):
+        return serve(connection, payload, now_ms + 4000 * (b"RESTORE" in payload))
+
+    other.store.serve = serve_late
+    world.cut.clear()
+    settled(world)
+    assert stored(other, "k") == b"ab"
