@@ -60,6 +60,7 @@ def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
     [
         pytest.param(368, id="both sides have only a floor in a key's marks"),
         pytest.param(1277, id="the chosen side meets a shard whose keys are being replaced"),
+        pytest.param(113, id="a window on disk omits the last writes of a sent value"),
         pytest.param(1046, id="a source has lost the marks of an unfinished catch-up", marks=pytest.mark.slow),
         pytest.param(1710, id="a whole value has brought a skipped write", marks=pytest.mark.slow),
         *(pytest.param(one, marks=pytest.mark.slow) for one in (165, 200, *range(16, 26))),
