@@ -251,7 +251,8 @@ cdef class Lifetimes:
         own = self.by_key.get(key, [])
         for clock, write in own[noted:]:
             lifetime.note(write, clock, now, self.kind_of)
-            lifetime.note_write(write, clock, now, self.label_of(write) if write[KIND] in (MODIFY, RELOAD) else None)
+            has_label = self.label_of is not None and write[KIND] in (MODIFY, RELOAD)
+            lifetime.note_write(write, clock, now, self.label_of(write) if has_label else None)
         if key in self.incomplete:
             lifetime.complete_since = max(lifetime.complete_since, now)
         self.known[key] = lifetime, len(own)

@@ -66,7 +66,8 @@ cdef class Merger:
     def __init__(self, Window window not None, datastore, missing, own, now_ms, note_conflict):
         self.window, self.datastore, self.new = window, datastore, datastore.conflicts
         self.own, self.now_ms, self.missing, self.has_missing = own, now_ms, missing, missing.has_any
-        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind, window.label)
+        label_of = window.label if datastore.flush_rules is None else None      # a cache labels only logged writes
+        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind, label_of)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
         self.to_offer, self.early = set(), {}
 
