@@ -26,7 +26,7 @@ cdef class Executed:
 @cython.no_gc
 cdef class Applied:
     cdef public dict dirty, fields
-    cdef public list partial
+    cdef public list partial, dropped
     cdef public set replaced
     cdef public object refusal
     cdef public bint has_moved_keys, is_torn

@@ -56,6 +56,8 @@ class Applied:
     """Those of them that were missing, and now hold only the later writes."""
     fields: dict[bytes, set[bytes]]
     """For dirty keys whose writes have all run: the hash fields that those may have spoiled, if that is all."""
+    dropped: list[bytes]
+    """Keys for which a cache that does not evict has no room. They are misses at a follower, but a move must wait."""
     refusal: str
     replaced: set[bytes]
     """Keys that were dirty before, and that an entry has overwritten or deleted. They may be in `dirty` again."""

@@ -33,7 +33,7 @@ cdef class Applied:
 
     def __cinit__(self):
         self.dirty, self.partial, self.replaced, self.refusal = {}, [], set(), ""
-        self.fields = {}
+        self.fields, self.dropped = {}, []
 
 
 cpdef resume(job, replies):

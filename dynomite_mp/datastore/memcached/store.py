@@ -282,7 +282,9 @@ class MemcacheStore:
                 applied.dirty.setdefault(write[KEYS][0], seq)
                 applied.refusal = f"memcached took more than {CLOCK_NOISE_S} s to set its expiry time"
         if failed:
-            yield from self._transactions.write(list(chain(*failed.values())), None, is_last=is_last)
+            replies = yield from self._transactions.write(list(chain(*failed.values())), None, is_last=is_last)
+            keys = (key for key, own in failed.items() for _ in own) if self._transactions.writers is not None else ()
+            applied.dropped += [key for key, reply in zip(keys, replies, strict=False) if reply.startswith(FAILED)]
 
     # ---- whole items
 

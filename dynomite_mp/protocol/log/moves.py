@@ -251,6 +251,8 @@ class Facts(NamedTuple):
     """One of its shards has lost the moved keys. A former owner that is down may still have them."""
     has_part_of_keys: bool = False
     """The full sync of one of its shards from another datacenter is unfinished."""
+    kept_percent: int = 0
+    """If its datastore evicts only keys with deadlines: the share of the other keys."""
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

@@ -152,6 +152,7 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
     shortages: dict[bool, list[str]] = {True: [], False: []}  # by whether writes would fail, or keys be lost
     members = [facts[node.address] for node in current.nodes if node.address in facts]
     is_cache = all(one.evicts and one.max_bytes for one in members)
+    kept_percent = sum(one.keys * one.kept_percent for one in members) // max(sum(one.keys for one in members), 1)
     for node in sorted({**before.nodes, **after.nodes}.values(), key=lambda one: (one.dc, one.rack)):
         old, new = before.ranges_of(node.id), after.ranges_of(node.id)
         keys, size_bytes = _estimated(without(new, old), sources, space)
@@ -163,7 +164,8 @@ def described(current: ClusterMap, wanted: ClusterMap | None, facts: Mapping[str
             needs_bytes = own.used_bytes + sum(one.size_bytes + one.keys * TABLE_BYTES for one in givers)
         if own is not None and keys and 0 < max_bytes < needs_bytes / NEARLY_FULL:
             text = f"would need about {needs_bytes / MIB:.1f} MiB of memory, and may use {max_bytes / MIB:.1f} MiB"
-            shortages[needs_bytes > max_bytes and not (own.evicts and is_cache)].append(f"{node.address} {text}")
+            kept_bytes = needs_bytes * kept_percent // 100 if own.evicts and is_cache else needs_bytes
+            shortages[kept_bytes > max_bytes].append(f"{node.address} {text}")
         if own is not None and own.evicts and max_bytes and not is_cache and new and not old:
             shortages[False].append(EVICTS % node.address)
         rows.append({

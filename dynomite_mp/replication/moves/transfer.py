@@ -29,6 +29,7 @@ from dynomite_mp.replication.pager import PAGE_KEYS_MOST, Pager, in_transactions
 PAGE_LIMITS: Final = {True: (256, 256 << 10), False: (PAGE_KEYS_MOST, 1792 << 10)}
 """Keys and bytes of a page, by whether the rate is limited. The replica's clients wait while it reads one.
 From 2 MiB on, Redis strings would be copied one by one."""
+NO_ROOM: Final = "it is out of memory; raise its limit, or abort the change"
 
 
 class Interrupted(Exception):
@@ -116,7 +117,7 @@ class Transfer:
             applied = yield from store.apply(entries, self.dirty, record, self.is_scanning)
             if ALL_KEYS in applied.dirty:
                 raise Interrupted(f"a flush cannot be applied: {applied.refusal}")
-            self.dirty |= dict.fromkeys(applied.dirty)
+            self.dirty |= dict.fromkeys((*applied.dirty, *applied.dropped))
         if pulled.writes:
             yield from self._put(store, record, pulled.writes, pull.is_portable)
         if pulled.writes is not None and pull.cursor is not None:
@@ -128,7 +129,8 @@ class Transfer:
         refused, refusal, self._strays = dict[bytes, None](), "", {}
         for part, _ in in_transactions(writes):
             applied = yield from store.apply([Entry(0, 0, 0, [(0, 0, 0, None, part, 0)])], (), record, False)
-            refused, refusal = refused | dict.fromkeys(applied.dirty), applied.refusal or refusal
+            refused |= dict.fromkeys((*applied.dirty, *applied.dropped))
+            refusal = NO_ROOM if applied.dropped else applied.refusal or refusal
         keys = {key for write in writes for key in write[KEYS]}
         self.dirty = {key: None for key in self.dirty if key not in keys} | refused | self._strays
         self.copied_keys += len(keys)

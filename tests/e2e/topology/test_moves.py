@@ -362,3 +362,18 @@ def test_a_plan_counts_a_numbered_database_as_a_whole(nodes):
     with new.store() as store:
         assert store.call("select", 2) == b"OK"
         assert store.call("dbsize") == planned == 100
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("expiry", [(), ("ex", 9000)], ids=["refused", "keys with deadlines"])
+def test_a_volatile_policy_makes_room_only_for_keys_with_deadlines(nodes, expiry):
+    first, second = members = started(nodes, {"dc1": {"r1": 2}})
+    assert {first.call("set", f"large:{number}", "x" * 100_000, *expiry) for number in range(100)} == {b"OK"}
+    for node in members:
+        with node.store() as store:
+            used_bytes = int(store.call("info", "memory").split(b"used_memory:")[1].split()[0])
+            assert store.call("config", "set", "maxmemory-policy", "volatile-lru") == b"OK"
+            assert store.call("config", "set", "maxmemory", used_bytes + (1 << 20)) == b"OK"
+    done = first.command("topology", "plan", "--conf", str(first.conf_path), "--remove", address(second))
+    assert "would need about" in done.stdout + done.stderr
+    assert ("keep more nodes" in done.stdout + done.stderr) == (not expiry)

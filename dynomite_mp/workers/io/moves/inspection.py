@@ -26,7 +26,10 @@ LIMIT: Final = re.compile(rb"(?m)^(?:maxmemory:|STAT limit_maxbytes )(\d+)")
 IDS: Final = re.compile(rb"(?m)^(?:run_id|master_replid):(\w+)")
 STATS: Final = re.compile(rb"(?m)^STAT (\S+) (\S+)")
 ON_DISK: Final = b"\ndisk_takes_writes:"
-NO_EVICTION: Final = b"maxmemory_policy:noeviction"
+NO_EVICTION: Final = re.compile(rb"maxmemory_policy:noeviction|STAT evictions off")
+EVICTS_EXPIRING: Final = b"maxmemory_policy:volatile"
+EXPIRING: Final = re.compile(rb"(?m)^db\d+:keys=\d+,expires=(\d+)")
+SLAB_SHARE: Final = 0.8  # of memcached's memory is sure to hold items, because each has a chunk of the next size
 
 
 class Contents(NamedTuple):
@@ -42,7 +45,8 @@ class Contents(NamedTuple):
     last_database: int = 0
     missing_database: int = 0
     databases: Sequence[tuple[int, int]] = ()
-    """See Facts for these three."""
+    kept_percent: int = 0
+    """See Facts for these four."""
 
 
 async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -> Contents | None:
@@ -55,7 +59,12 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
         (told,) = yield Exchange(LOG_STORES[context.config.data_store].statistics, 1)
         keys, size_bytes, used, limit = (sum(map(int, one.findall(told))) for one in (KEYS, BYTES, USED, LIMIT))
         ids = _ids_in(told, context)
-        found = Contents(sample, used_bytes=used, max_bytes=limit, evicts=NO_EVICTION not in told, ids=ids)
+        if is_memcached := told.startswith(b"STAT "):
+            (told,) = yield Exchange(b"stats settings\r\n", 1)
+        evicts = not NO_EVICTION.search(told)
+        limit = int(limit * SLAB_SHARE) if is_memcached and not evicts else limit
+        kept = keys - sum(map(int, EXPIRING.findall(told))) if EVICTS_EXPIRING in told and sample else 0
+        found = Contents(sample, 0, 0, used, limit, evicts, ids, kept_percent=100 * kept // max(keys, 1))
         if find_missing := LOG_STORES[context.config.data_store].missing_database:
             served, key_in = context.config.databases, LOG_STORES[context.config.data_store].key_in
             last = max((number for number in map(int, DATABASES.findall(told)) if number < served), default=0)
