@@ -105,7 +105,7 @@ class Arrivals:
     ) -> None:  # fmt: skip
         self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
-        self._is_filling, self._supplied, self._seen_by = is_filling, supplied, seen_by
+        self._is_filling, self._is_copying, self._supplied, self._seen_by = is_filling, False, supplied, seen_by
         self._merger = Merger(window, copy.datastore, copy.missing, own, host.wall_us() // 1000, host.note_conflict)
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
@@ -117,7 +117,6 @@ class Arrivals:
         self._marks: dict[bytes, Marks] = {}
         self._contains: dict[bytes, Seen] = {}  # the vectors of the taken values, which the window does not have yet
         self._unordered = Unordered(copy.datastore.flush_rules, window, self._marks, own, clock)
-        self._is_copying = False
 
     @property
     def _now_us(self) -> int:
@@ -225,7 +224,11 @@ class Arrivals:
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             away, is_stale = theirs.supplier if theirs.supplier in self._absent else 0, bool(theirs.supplier)
             is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
+            is_asked = self._stale.is_asked_after_expiry(page, key, theirs, place_of(self._own))
             verdict = self._judge_value(page, key, writes, theirs, window)
+            if is_asked and verdict.marks and page.deferrals and page.deferrals.awaits_answer(values.seen, window):
+                self.to_send |= {} if window.has_sent_value(self._own) else {key: (True, WHOLE)}
+                continue
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
             if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
@@ -244,7 +247,7 @@ class Arrivals:
                 page.sent.add(key)  # its first value may have replaced this one in the other datacenters
                 verdict = verdict._replace(sends=True)
             if verdict.sends:
-                self.to_send[key] = False, WHOLE
+                self.to_send[key] = is_asked and verdict.marks is None, WHOLE
             if verdict.takes:
                 self._values[key] = False
             if verdict.marks is None:
@@ -283,7 +286,7 @@ class Arrivals:
         if window is None or page.mode is not Mode.MERGES or page.is_whole or theirs.has_overwrite(page.mine):
             return False
         lifetime = self._merger.lifetimes.of(key, now)
-        if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and self._is_removal(writes)):
+        if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and repeats.is_removal(self._datastore, writes)):
             return False
         if is_stale and theirs.expired_by > lifetime.changed:  # a later deadline has replaced this side's renewal
             return False
@@ -293,9 +296,6 @@ class Arrivals:
         if is_stale and not taking.repeats:  # the kept value is missing the writes for which the source waits
             self._merger.lifetimes.note_incomplete(key)
         return Verdict(False, taking.marks, sends=True, asks=taking.asks)
-
-    def _is_removal(self, value: Sequence[Write]) -> bool:
-        return len(value) == 1 and self._datastore.conflicts().is_removal(value[0])
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
@@ -473,8 +473,8 @@ class Arrivals:
                 is_needed, form = self.to_send[key]
                 is_offer = form == OFFER and sum(len(write[COMMAND]) for write in own) > OFFERED_BYTES
                 lifetime = lifetimes.of(key, now, key in absent)
-                lifetime.note_read(None if self._is_removal(own) else own[0][DEADLINE], now)
-                is_needed &= bool(contains) or not has_unclaimed_copies(self._origins, entry.seen)
+                lifetime.note_read(None if repeats.is_removal(self._datastore, own) else own[0][DEADLINE], now)
+                is_needed &= bool(contains) or self._is_copying or not has_unclaimed_copies(self._origins, entry.seen)
                 needed_at, sent = sender if is_needed else None, () if is_offer else own
                 is_exact = not (self._is_copying or self._is_filling) and self._merger.is_exact(key, self._marks)
                 awaited = self._stale.note_sent(entry, key, own, has_expired=lifetime.has_expired(now))

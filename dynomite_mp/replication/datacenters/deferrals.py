@@ -9,6 +9,9 @@ cannot repeat its side's writes skips the key in these cases:
     the receiver has no new write of the key, and the source will copy it from the datacenters that have one
     the source cannot repeat only writes of third datacenters, from which the receiver will copy the key
 
+A receiver also skips a key if the source's value is incomplete, and waits for the receiver's. The receiver sends its
+value as needed, so that the source repeats its own writes on top of it.
+
 Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the result. A copy of all keys also
 skips a key if neither side knows whether it has written that key. The source then blocks the shard; see floors.py.
 
@@ -102,6 +105,13 @@ class Deferrals:
             defers = has_lost_more and not self._positions.can_repeat(key, seen)
         else:
             defers = False
+        self.has_any |= defers
+        return defers
+
+    def awaits_answer(self, seen: Seen, window: KeyWindow) -> bool:
+        """Return whether to skip a key for which the source waits, until the source has got this shard's value."""
+        own = self._positions.origin
+        defers = own in self._by_log and not (window.has_sent_value(own) and not window.unseen_value(seen))
         self.has_any |= defers
         return defers
 

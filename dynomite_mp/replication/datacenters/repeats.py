@@ -22,6 +22,11 @@ from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 OVERWRITTEN: Final = "overwrite"
 
 
+def is_removal(datastore: Datastore, value: Sequence[Write]) -> bool:
+    """Return whether a whole value is that of a missing key."""
+    return len(value) == 1 and datastore.conflicts().is_removal(value[0])
+
+
 def standing(
     datastore: Datastore, window: KeyWindow, items: Iterable[Item], value: Lifetime, now_us: int
 ) -> list[Item]:

@@ -11,8 +11,8 @@ again, and the supplier ignores the value. If two shards wait for each other, th
 from collections.abc import Collection, Sequence
 
 from dynomite_mp.protocol.log.entries import Write
-from dynomite_mp.replication.datacenters.copied_values import is_ahead
-from dynomite_mp.replication.datacenters.marks import WANTED_FORM, Seen
+from dynomite_mp.replication.datacenters.copied_values import Page, is_ahead
+from dynomite_mp.replication.datacenters.marks import WANTED_FORM, Marks, Seen
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 
@@ -35,6 +35,14 @@ class StaleValues:
         """Let the key wait for the same supplier as that value."""
         self.note(key, value)
         self._merger.want(entry, key, supplier, True, WHOLE)
+
+    def is_asked_after_expiry(self, page: Page, key: bytes, theirs: Marks, place: int) -> bool:
+        """Return whether a page's source has asked this shard, which is at `place`, for a key with a past deadline.
+        A request names no supplier after a write of the source's own clients."""
+        if not theirs.request or theirs.supplier not in (0, place) or page.is_whole or page.forks:
+            return False
+        now_us = self._merger.now_ms * 1000
+        return not self._missing.supplier_of(key) and self._merger.lifetimes.of(key, now_us).has_expired(now_us)
 
     def still_awaited(self, entry: Arrived, key: bytes, mine: Seen, seen: Seen) -> int:
         """Return the key's supplier, or 0, if a third datacenter's value with the vector `seen` may be stale too."""

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.sim.log.datacenters import datacenter_of, datacenters, settled
-from tests.sim.log.runs import partition
+from tests.sim.log.runs import partition, send
 from tests.sim.log.scripts import stored
 from tests.sim.log.sparse_writes import problems_of
-from tests.unit.replication.log.test_catch_up import isolate, write
+from tests.unit.replication.log.test_catch_up import isolate, leader, write
 
 REMOVALS = {
     "LPOP": ("RPUSH {} old kept", "LPOP {}", "RPUSH {} new"),
@@ -58,3 +58,36 @@ def test_a_removal_that_overtakes_the_addition_of_its_element_still_counts(creat
     world.run(0.2)
     assert list(stored(late, "k")) == [b"kept"]
     settled(world)
+
+
+@pytest.mark.parametrize("heals_after_s", [0.2, 0.5])
+def test_a_key_that_is_created_again_during_a_catch_up_keeps_its_renewed_value(heals_after_s, monkeypatch):
+    world, renewer, other, absent = datacenters(3)
+    keys, is_renewing = [f"k{number}" for number in range(40)], True
+
+    def renew():
+        for key in keys if is_renewing else ():
+            send(renewer, (b"PEXPIRE", key.encode(), b"3500"), "DC_QUORUM", lambda *_: None)
+        world.at(1_000_000, renew)
+
+    write(renewer, *(f"INCRBY {key} 1000" for key in keys))
+    renew()
+    world.run(0.5)
+    heal, _ = (partition(world, [renewer.member], [one.member]) for one in (other, absent))
+    world.run(2.3)
+    write(absent, "INCR other")
+    world.run(0.2)
+    heal_all = partition(world, [absent.member])
+    world.run(2.2)
+    own = leader(renewer).exchange.catch_up  # its catch-up begins at once, so the source's entries wait for that
+    monkeypatch.setattr(own, "is_absent", lambda place: not own._shippers[place].status)
+    world.at(heals_after_s * 1e6, heal)
+    for key in keys:
+        write(other, f"INCR {key}")
+        world.run(0.025)
+    world.run(2)
+    is_renewing = False
+    write(renewer, *(f"PERSIST {key}" for key in keys))
+    heal_all()
+    settled(world)
+    assert [stored(other, key) for key in keys] == [b"1001"] * len(keys)
