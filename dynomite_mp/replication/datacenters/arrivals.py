@@ -87,6 +87,7 @@ from dynomite_mp.replication.log.ports import Host
 
 OFFERED_BYTES: Final = 4096
 WRITES_READ_PER_PAUSE: Final = 5000
+PLAIN_REPLY: Final = copied_reply(b"", None, Lifetime().packed)  # of copied values without a history
 
 SentValue = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
 """See shipper.sent_value."""
@@ -208,9 +209,7 @@ class Arrivals:
         values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
         self._marks.update(marks)
-        self._is_copying = True
-        plain: list[Write] = []
-        merged: list[Merged] = []
+        self._is_copying, plain, merged = True, list[Write](), list[Merged]()
         for key, writes, packed in values.rows:
             if page.mode is Mode.RELOADS:  # the request follows any deletion that the source has yet to merge
                 self._want(self._sender, key, page.place, True, WHOLE)
@@ -259,8 +258,7 @@ class Arrivals:
             ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
             taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
-        reply = copied_reply(b"", None, Lifetime().packed)
-        return [(plain, values.clock, reply, FROM_REMOTE_VALUE), *merged] if plain else merged
+        return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged
 
     def _with_repeats(self, value: Sequence[Write], window: KeyWindow, verdict: Verdict) -> Sequence[Write]:
         datastore, now_ms = self._datastore, self._merger.now_ms

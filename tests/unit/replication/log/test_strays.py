@@ -7,6 +7,7 @@ import pytest
 
 from dynomite_mp.datastore.interface import ALL_KEYS
 from dynomite_mp.datastore.redis.script_journal import record_in
+from dynomite_mp.datastore.work import Applied
 from dynomite_mp.protocol.log.entries import MODIFY, Entry
 from dynomite_mp.protocol.log.messages import Fetch
 from dynomite_mp.protocol.log.moves import Pulled
@@ -62,7 +63,7 @@ def test_a_follower_sends_values_only_after_the_script_has_left_them_alone(has_s
 def test_a_future_owner_reloads_what_it_has_computed_from_the_key(jobs, dirty):
     def apply(*_arguments):
         yield from ()
-        return SimpleNamespace(dirty={})
+        return Applied()
 
     transfer = Transfer("dc1/s", "s", (), lambda key: key != b"other", 1, is_limited=False)
     entry = Entry(1, 2, 0, [(0, 0, 0, None, [(MODIFY, 0, (b"a", b"b"), b"rename", b"", 0)], 0)])
