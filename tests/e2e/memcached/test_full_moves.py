@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+from itertools import islice
 
 import pytest
 
@@ -45,6 +46,7 @@ def test_the_copy_waits_if_memcached_becomes_full(cluster):
         keys = store(client, range(900))
         begin(first, remove=[second], rate=300_000)
         wait_for(lambda: order(first)["state"] == "copying", 30)
-        keys += store(client, range(900, 1600))
+        moving = (number for number in range(900, 5000) if second in cluster.owners(b"k%d" % number))
+        keys += store(client, islice(moving, 700))  # the copy may already have filled the other node
         wait_for(lambda: "out of memory; raise its limit" in str(order(first)), 60)
         assert len(client.get(keys)) == len(keys)
