@@ -6,7 +6,7 @@ from dynomite_mp.protocol.log.entries import RELOAD
 from dynomite_mp.protocol.log.framing import frame_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents
 from dynomite_mp.replication.copy import Copier
-from dynomite_mp.replication.datacenters import arrivals
+from dynomite_mp.replication.datacenters import arrivals, doubted_values
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from dynomite_mp.replication.datacenters.marks import copied_reply
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
@@ -188,12 +188,12 @@ def with_numbers_used_again():
 
 def with_the_source_always_winning():
     """A whole value replaces a key, whichever side has written it."""
-    judge = arrivals.judge
+    judge = doubted_values.judge
 
     def judging(page, theirs, _ours, _window, *others):
         return judge(page, theirs, arrivals.Marks(), arrivals.KeyWindow(), *others)
 
-    return mock.patch.object(arrivals, "judge", judging)
+    return mock.patch.object(doubted_values, "judge", judging)
 
 
 def with_all_history_in_memory():
