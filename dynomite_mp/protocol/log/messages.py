@@ -144,7 +144,8 @@ class RemoteStatus(NamedTuple):
     sent: int = 0
     """The number of its last entry for them."""
     is_behind: bool = False
-    """It serves no client yet: it is a sole replica that is missing the writes of its absence, or an empty cache."""
+    """It serves no client yet: it is a sole replica that is missing the writes of its absence, or an empty cache, or an
+    operator has chosen another datacenter's keys."""
     first: int | None = None
     """It sends entries only to a shard that has this position in its log. None: it supplies no catch-up."""
     catching_up: int = CatchingUp.NO

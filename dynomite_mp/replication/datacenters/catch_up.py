@@ -64,10 +64,7 @@ class CatchUp:
     def __init__(
         self, env: Environment, shard: Shard, copy: LocalCopy, positions: Positions, shippers: Sequence[Shipper]
     ) -> None:
-        self._env = env
-        self._name = shard.name
-        self._copy = copy
-        self._positions = positions
+        self._env, self._name, self._copy, self._positions = env, shard.name, copy, positions
         self._shippers = {one.remote.place: one for one in shippers}
         self.floors = Floors(copy, positions, self._shippers)
         self._fills = FillSources(env, copy, positions, shippers)
@@ -79,8 +76,7 @@ class CatchUp:
         self._overtaking: list[int] = []  # origins
         self._tried: set[Shipper] = set()  # the sources of catch-ups that have left it blocked
         self._searched: set[tuple[int, int]] = set()  # see Round.search
-        self._has_served = self._gives_up = False
-        self._left: dict[int, int] = {}  # see Slot.LEFT
+        self._has_served, self._gives_up, self._left = False, False, dict[int, int]()  # see Slot.LEFT for the last
         self.old_keys = old_keys.OldKeys(copy, positions.place, has_generation=has_generation(env.me))
         self._preferred = ""  # the datacenter that an operator has chosen, if the keys are outdated
         self.is_filling = not (copy.has_position and remote_origins(copy.origins)) or self._has_begun_fill
@@ -113,6 +109,10 @@ class CatchUp:
     @property
     def holds_entries(self) -> bool:
         return self._has_begun_fill or (self._round is not None and self._round.mode is Mode.FILLS)
+
+    @property
+    def gives_up_writes(self) -> bool:
+        return self._round is not None and self._round.mode is Mode.REPLACES
 
     @property
     def fills(self) -> bool:

@@ -171,11 +171,12 @@ class Peering:
         origins |= self._received.origins
         reaches_all = all(one.status for one in self.shippers) and not self._may_miss_writes
         sent, states = self._copy.log.number_of(self.last_sent), (self._positions.first, self.catch_up.state)
-        return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, self.is_behind, *states)
+        is_behind = self.is_behind or self.catch_up.gives_up_writes  # the copy could overflow the table, and undo more
+        return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, is_behind, *states)
 
     @property
     def serves(self) -> bool:
-        return not (self.is_filling or self.is_behind)
+        return not (self.is_filling or self.is_behind or self.catch_up.gives_up_writes)
 
     @property
     def is_settled(self) -> bool:

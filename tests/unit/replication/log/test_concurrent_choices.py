@@ -1,14 +1,17 @@
 """What `recover --elect` gives up when there are three datacenters."""
 
+from unittest import mock
+
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.datacenters import supplier
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.overflows import LIMITS
-from tests.sim.log.runs import partition
+from tests.sim.log.runs import partition, started
 from tests.sim.log.scripts import stored
-from tests.unit.replication.log.test_catch_up import leader, write
+from tests.unit.replication.log.test_catch_up import isolate, leader, write
 from tests.unit.replication.log.test_lost_tables import lose_table
 
 
@@ -99,3 +102,27 @@ def test_a_choice_names_a_third_datacenter_until_the_chosen_side_has_its_writes(
     connect_both()
     settled(world)
     assert [stored(one, "k") for one in (chosen, loser, third)] == [b"v"] * 3
+
+
+@pytest.mark.parametrize("racks", [1, 3])
+def test_the_side_that_gives_up_its_writes_loses_none_after_the_choice(racks):
+    world = started(0, racks, 1, LIMITS, remote=[(1, 1)])
+    loser, *_, chosen = world.machines.values()
+    heal = isolate(chosen)
+    loser = world.leader_of(loser.node.shards[0])
+    write(chosen, *(f"SET k{number} v" for number in range(300)))
+    overflow(loser)
+    overflow(chosen)
+    heal()
+    assert world.run(15, lambda: choices_of(loser))
+    loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+    world.run(0.01)
+    keys = []
+    with mock.patch.multiple(supplier, PAGE_KEYS_FIRST=8, PAGE_KEYS_MOST=8):
+        while leader(loser).exchange.catch_up.gives_up_writes and len(keys) < 500:
+            keys.append(f"new:{len(keys)}")
+            write(loser, f"INCR {keys[-1]}")
+            lose_table(loser, is_trimmed=False)
+            world.run(0.05)
+        settled(world)
+    assert len(keys) > 3 and [stored(chosen, key) for key in keys] == [b"1"] * len(keys)
