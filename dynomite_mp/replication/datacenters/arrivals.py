@@ -223,22 +223,21 @@ class Arrivals:
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             away, is_stale = theirs.supplier if theirs.supplier in self._absent else 0, bool(theirs.supplier)
             is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
-            is_asked = self._stale.is_asked_after_expiry(page, key, theirs, place_of(self._own))
+            is_asked = self._stale.needs_renewed(page, key, theirs, place_of(self._own))
             verdict = self._judge_value(page, key, writes, theirs, window)
-            if is_asked and verdict.marks and page.deferrals and page.deferrals.awaits_answer(values.seen, window):
-                self.to_send |= {} if window.has_sent_value(self._own) else {key: (True, WHOLE)}
+            if is_asked and verdict.marks and self._answers_first(page, key, theirs, window):
                 continue
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
             if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
-                verdict = self._keep_renewed(key, verdict, is_stale=is_stale)
+                verdict = self._stale.keep_renewed(key, verdict, is_stale=is_stale)
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
             if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
-                lifetimes.replace(key, Lifetime.of_copy(verdict.last_write(page.mine)), None, now)
+                lifetimes.replace(key, verdict.lifetime(page.mine, theirs), None, now)
             if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
                 self._stale.note(key, writes)
-            elif away and (not verdict.repeats if verdict.takes else is_ahead(values.seen, page.mine, away)):
+            elif away and (verdict.takes or is_ahead(values.seen, page.mine, away)):
                 self._stale.wait(self._sender, key, away, writes)  # this shard now claims the skipped write too
             if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
                 self._want(self._sender, key, asked, True, WHOLE)
@@ -259,6 +258,13 @@ class Arrivals:
             taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _answers_first(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> bool:
+        """Return whether the key is skipped until the source has repeated its writes on top of this shard's value."""
+        if page.deferrals and page.deferrals.answers(key, page.place):
+            self.to_send[key] = True, WHOLE
+            return True
+        return bool(page.deferrals and page.deferrals.awaits_answer(key, page.place, theirs, window))
 
     def _with_repeats(self, value: Sequence[Write], window: KeyWindow, verdict: Verdict) -> Sequence[Write]:
         datastore, now_ms = self._datastore, self._merger.now_ms
@@ -283,24 +289,21 @@ class Arrivals:
         window, now = self._window.keys.get(key), self._now_us
         if window is None or page.mode is not Mode.MERGES or page.is_whole or theirs.has_overwrite(page.mine):
             return False
-        lifetime = self._merger.lifetimes.of(key, now)
-        if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and repeats.is_removal(self._datastore, writes)):
+        if self._stale.is_less_complete(key, theirs):
+            return True
+        lifetime, is_missing = self._merger.lifetimes.of(key, now), repeats.is_removal(self._datastore, writes)
+        if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and (is_stale or is_missing)):
             return False
         if is_stale and theirs.expired_by > lifetime.changed:  # a later deadline has replaced this side's renewal
             return False
         return is_stale or any(one.clock == lifetime.changed for one in window.unseen(0, theirs.contains))
 
-    def _keep_renewed(self, key: bytes, taking: Verdict, *, is_stale: bool) -> Verdict:
-        if is_stale and not taking.repeats:  # the kept value is missing the writes for which the source waits
-            self._merger.lifetimes.note_incomplete(key)
-        return Verdict(False, taking.marks, sends=True, asks=taking.asks)
-
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
         self._sender, taken = entry, list[Write]()
         for key, own in by_first_key(writes).items():
-            window = self._window.keys.get(key)
-            if window is not None and (window.unseen(entry.origin, entry.seen) or _has_later(entry, window)):
+            window = self._window.keys.get(key) or KeyWindow()
+            if window.unseen(entry.origin, entry.seen) or window.has_later_value(entry.origin, entry.seen, entry.clock):
                 if sync is not Sync.ADDS:
                     self._want(entry, key, entry.place, True)
             else:
@@ -360,7 +363,8 @@ class Arrivals:
             # Each answer goes to all datacenters, so a request for each value would double their number.
             if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
                 self._want(entry, key, *request)
-        if unnamed or (marks and marks.unseen_value(known) > entry.clock) or _has_later(entry, window):
+        has_later = self._stale.has_later_value(entry, key, window, self._own)
+        if unnamed or has_later or (marks and marks.unseen_value(known) > entry.clock):
             return []
         wins = window.skipped == {entry.origin: entry.number}  # it is the result of the latest write; see results.py
         is_replaced = any(item.write[KIND] in (OVERWRITE, RELOAD) for item in unseen)
@@ -491,8 +495,3 @@ class Arrivals:
             self._host.count("log_incomplete_merges")
             return True
         return False
-
-
-def _has_later(entry: Arrived, window: KeyWindow) -> bool:
-    """Return whether the key has a later concurrent whole value, which wins over the entry's."""
-    return window.has_later_value(entry.origin, entry.seen, entry.clock)

@@ -31,6 +31,7 @@ from typing import NamedTuple
 from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, Write
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
@@ -100,11 +101,12 @@ class Verdict(NamedTuple):
     may_wait: bool = False
     """This verdict drops one side's writes, which another shard may be able to keep. See deferrals.py."""
 
-    def last_write(self, mine: Seen) -> int:
-        """Return the clock of the taken value's latest write, or 0 if it has a new write of unknown time."""
-        if self.marks is None or not all(mark.clock for mark in self.marks.unseen(mine)):
-            return 0
-        return max([0, *(mark.clock for mark in self.marks.writes.values()), *(item.clock for item in self.repeats)])
+    def lifetime(self, mine: Seen, theirs: Marks) -> Lifetime:
+        """Return the lifetime of the taken value. The time of its latest write is unknown if a new write's is."""
+        assert self.marks is not None
+        clocks = [0, *(mark.clock for mark in self.marks.writes.values()), *(item.clock for item in self.repeats)]
+        is_known = all(mark.clock for mark in self.marks.unseen(mine))
+        return Lifetime.of_copy(max(clocks) if is_known else 0, theirs.complete_since)
 
 
 def judge(

@@ -9,7 +9,7 @@ cannot repeat its side's writes skips the key in these cases:
     the receiver has no new write of the key, and the source will copy it from the datacenters that have one
     the source cannot repeat only writes of third datacenters, from which the receiver will copy the key
 
-A receiver also skips a key if the source's value is incomplete, and waits for the receiver's. The receiver sends its
+A receiver also skips a key that it has renewed, if the key may have expired at the source. The receiver sends its
 value as needed, so that the source repeats its own writes on top of it.
 
 Its catch-up then claims nothing, like an interrupted one, and a later catch-up gets the result. A copy of all keys also
@@ -24,6 +24,7 @@ Invariants, so that every deferral ends:
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import reduce
+from typing import Final
 
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteValues
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, Seen, covers, joined
@@ -32,6 +33,8 @@ from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.window import KeyWindow
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+
+ANSWERED_MOST: Final = 100_000  # keys
 
 
 class Deferrals:
@@ -108,12 +111,25 @@ class Deferrals:
         self.has_any |= defers
         return defers
 
-    def awaits_answer(self, seen: Seen, window: KeyWindow) -> bool:
-        """Return whether to skip a key for which the source waits, until the source has got this shard's value."""
-        own = self._positions.origin
-        defers = own in self._by_log and not (window.has_sent_value(own) and not window.unseen_value(seen))
+    def answers(self, key: bytes, place: int) -> bool:
+        """Return whether to skip a key for which that source needs this shard's value, and to send that value. Each key
+        is sent once until a catch-up completes."""
+        answered = self._shippers[place].answered
+        if is_new := self._gets_values and key not in answered and len(answered) < ANSWERED_MOST:
+            answered.add(key)
+        self.has_any |= is_new
+        return is_new
+
+    def awaits_answer(self, key: bytes, place: int, theirs: Marks, window: KeyWindow) -> bool:
+        """Return whether to skip such a key again, because its value is still on the way."""
+        is_sent = key in self._shippers[place].answered and window.has_sent_value(self._positions.origin)
+        defers = is_sent and self._gets_values and bool(window.unseen_value(theirs.contains))
         self.has_any |= defers
         return defers
+
+    @property
+    def _gets_values(self) -> bool:
+        return self._positions.origin in self._by_log or self._will_fetch
 
     def _has_written(self, ours: Marks, window: KeyWindow) -> bool:
         """Return whether the key has a write of this shard for which another datacenter may wait."""

@@ -77,10 +77,10 @@ cdef class Lifetime:
         return new
 
     @staticmethod
-    def of_copy(int64_t written):
+    def of_copy(int64_t written, int64_t complete_since):
         """Return the lifetime of a value from a catch-up, whose latest write has that clock. 0: it is unknown."""
         cdef Lifetime new = Lifetime.__new__(Lifetime)
-        new.written = written
+        new.written, new.complete_since = written, max(complete_since, 0)
         return new
 
     @property

@@ -9,13 +9,18 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from dynomite_mp.protocol.log.entries import (
+    CANCELLED,
     CHECKPOINT,
+    CREATE,
+    DEADLINE,
+    EMPTIED,
     EXPECT,
     FROM_REMOTE,
     FROM_REMOTE_VALUE,
     KEYS,
     KIND,
     MODIFY,
+    OVERWRITE,
     REPLAY,
     REPLY,
     RESERVED,
@@ -25,6 +30,7 @@ from dynomite_mp.protocol.log.entries import (
     WRITES,
     Entry,
     Write,
+    remembered,
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
@@ -36,6 +42,8 @@ of the table's first entry."""
 OWN: Final = 0
 """In the table, in place of the shard's origin. A follower does not know that."""
 
+NO_DEADLINE: Final = -1
+
 Seen = dict[int, int]
 """A version vector: the highest merged number of each origin."""
 
@@ -43,7 +51,7 @@ Seen = dict[int, int]
 VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
 # The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
 WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
-LIFETIME_CHANGED, LIFETIME_DEADLINE = 3, 4  # see Lifetime.packed
+LIFETIME_COMPLETE, LIFETIME_CHANGED, LIFETIME_DEADLINE = 1, 3, 4  # see Lifetime.packed
 LIFETIME_AWAITED, LIFETIME_WRITTEN = 8, 9  # see sent_lifetime; release 0.3.0 ignores them
 
 
@@ -109,13 +117,17 @@ class Marks:
     """Of a copied value in the log: the last writes that have reached the shard only in such values. None: any."""
     expired_by: int = field(default=0, compare=False)
     """With a request: the clock of the key's latest change of its deadline, if that deadline had passed."""
+    complete_since: int = field(default=0, compare=False)
+    """The clock at which the key was last created again, or has lost a write to its expiry. See lifetime.pyx.
+    NO_DEADLINE: it cannot have expired since its last overwrite or removal."""
 
     @property
     def packed(self) -> bytes:
         fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
-        optional = self.gap, self.unlogged, self.expired_by
-        count = 3 if self.request and self.expired_by else 2 if self.unlogged is not None else 1 if self.gap else 0
-        return pack((*fields, *optional[:count]))
+        optional = [self.gap, self.unlogged, self.expired_by if self.request else 0, self.complete_since]
+        while optional and optional[-1] in (None, 0):
+            optional.pop()
+        return pack((*fields, *optional))
 
     @staticmethod
     def unpacked(packed: bytes) -> "Marks":
@@ -131,6 +143,16 @@ class Marks:
             self.gap = Gap({origin: mark.number for origin, mark in self.writes.items()}, seq, seq)
         else:
             self.gap = Gap(self.gap.earlier, self.gap.next_seq, seq)
+
+    def note_expiry(self, write: Write, clock: int, *, was_absent: bool) -> None:
+        """Keep `complete_since`. A key that was deleted or emptied has lost its deadline, so it is missing by right."""
+        kind, _, _, _, content, deadline = write
+        if kind == OVERWRITE or content == EMPTIED:
+            self.complete_since = 0 if deadline > 0 else NO_DEADLINE
+        elif self.complete_since == NO_DEADLINE:
+            self.complete_since = 0 if deadline > 0 and kind != CANCELLED else NO_DEADLINE
+        elif (was_absent and kind in (MODIFY, CREATE)) or _has_expired(write):
+            self.complete_since = clock
 
     def note_copied(self, copied: "Marks") -> None:
         """Add the marks of a copied value. The writes that the log does not have count as before the gap."""
@@ -212,6 +234,12 @@ def writes_of_values(writes: Sequence[Write]) -> Sequence[Write]:
     return [one for one in writes if keys.issuperset(one[KEYS])]
 
 
+def _has_expired(write: Write) -> bool:
+    """Return whether it is the reminder of a change that was dropped, because its value had expired."""
+    dropped = remembered(write) if write[KIND] == CANCELLED and write[DEADLINE] else None
+    return dropped is not None and dropped[KIND] == MODIFY and dropped[DEADLINE] <= 0
+
+
 def marked_keys(entries: Iterable[Entry]) -> set[bytes]:
     """Return the keys that `note_marks` may need."""
     operations = [operation for entry in entries for operation in entry.operations]
@@ -224,13 +252,14 @@ def note_marks(
     entry: Entry, own_number: int, marks: Mapping[bytes, Marks], replaces: Callable[[Write], bool]
 ) -> set[bytes]:
     """Add an entry to the marks of its keys. Return the keys whose marks have changed."""
-    changed: set[bytes] = set()
+    changed, absent = set[bytes](), set(entry.absent)
     for (origin, number, _, reply, writes, source), _, clock in timed_operations(entry):
         fields: Any = unpack(reply) if source == FROM_REMOTE_VALUE and reply else ()
         if fields[VALUE_KEY:]:
             if fields[VALUE_MARKS]:
                 changed.add(fields[VALUE_KEY])
                 marks[fields[VALUE_KEY]].note_copied(Marks.unpacked(fields[VALUE_MARKS]))
+                marks[fields[VALUE_KEY]].complete_since = fields[VALUE_LIFETIME][LIFETIME_COMPLETE]
             continue
         if source not in (FROM_REMOTE, FROM_REMOTE_VALUE):
             origin, number = OWN, own_number
@@ -249,8 +278,12 @@ def note_marks(
                     own.add(origin, Mark(number, written))  # the value brings a skipped write, which has left no mark
                 if kind == WANTED:
                     own.request = number
-                elif source != FROM_REMOTE:  # a client's change builds on the value that was to be replaced
-                    own.request, own.supplier = own.request if kind == MODIFY and not fields else 0, 0
+                elif fields or (source != FROM_REMOTE and kind != MODIFY):  # a change builds on the incomplete value
+                    own.request = 0
+                if fields:
+                    own.complete_since = fields[VALUE_LIFETIME][LIFETIME_COMPLETE]
+                else:
+                    own.note_expiry(write, clock, was_absent=key in absent)
                 if fields or kind in (SENT_VALUE, CHECKPOINT):
                     own.value = ValueMark(origin, number, clock)
                     own.contains = fields[VALUE_CONTAINS] if fields else own.contains

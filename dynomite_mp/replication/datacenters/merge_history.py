@@ -233,7 +233,7 @@ class MergeHistory:
             base = self._bases[place]  # the table may also have entries that the window has
             copied = ((one, self._copy.origins.get(slot(Slot.COPIED, one), 0)) for one in marks.contains)
             base = joined(base, {one: min(most, marks.contains[one]) for one, most in copied})
-            if is_page and (earlier := marks.through(window.since)) is not None:
+            if (earlier := marks.through(window.since)) is not None:
                 base = {one: min(last, earlier.get(one, 0)) for one, last in base.items()}
             listed = marks.writes.items()
             marks.writes = {one: own._replace(number=min(own.number, base.get(one, 0))) for one, own in listed}

@@ -70,6 +70,7 @@ class Merger:
         self, entry: Arrived, key: bytes, place: int, is_needed: bool, form: int = ..., has_expired: bool = ...
     ) -> int:
         """Ask that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
+    def has_renewed(self, key: bytes) -> bool: ...
     def may_precede_creation(self, key: bytes) -> bool:
         """Return whether the key may have been missing only because a third datacenter's entry has not arrived. Its
         value then has all writes that the shard's positions claim."""

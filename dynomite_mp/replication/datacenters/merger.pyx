@@ -237,13 +237,26 @@ cdef class Merger:
                               and window.asked == place and window.wanted > entry.seen.get(self.own, 0))
         if is_needed and is_asked:  # only a new request makes the key wait again, after an overwrite has ended its wait
             is_asked = self.missing.supplier_of(key) != 0
-        if is_needed and not has_expired:
+        if is_needed and not has_expired and not self.has_renewed(key):
             self.lifetimes.incomplete.add(key)
         if form != OFFER or not is_asked:
             asked, needed, before = self.to_want.get(key, (0, False, OFFER))
             place = asked if needed and not is_needed else place    # only that datacenter has what is missing here
             self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
         return 0
+
+    cpdef bint has_renewed(self, bytes key) except -1:
+        """Return whether this shard has replaced the key's deadline in time, and no other one has changed it since. Its
+        value then stays more complete than one that has expired, even while it waits for another write."""
+        cdef KeyWindow window = self.window.keys.get(key)
+        cdef Item item
+        if window is None or window.lifetime.first_deadline >= window.lifetime.deadline:
+            return False
+        for at in range(len(window.all) - 1, window.start - 1, -1):
+            item = window.all[at]
+            if item.clock == window.lifetime.changed:
+                return item.origin == self.own and not window.lifetime.is_absent(self.now_ms * 1000)
+        return False
 
     def may_precede_creation(self, bytes key):
         is_early = key in self.early and self.datastore.flush_rules is None

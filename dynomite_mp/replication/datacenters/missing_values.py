@@ -5,13 +5,13 @@ the positions are in the datastore's record, which can outlive the log. So the r
 whose log no longer shows a request repeats it before it sends any value. A catch-up marks these values by this list
 too, because the table of changed keys can overflow at any time. Unmarked, they would undo the writes at their sender.
 
-As in a key's marks, a whole value or a write of the shard's own clients ends the wait. So does a merged overwrite.
+As in a key's marks, a whole value or an overwrite ends the wait. A change builds on the incomplete value, and does not.
 """
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, ORIGIN, OVERWRITE, WANTED, Entry, unpack
+from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, MODIFY, ORIGIN, OVERWRITE, WANTED, Entry, unpack
 from dynomite_mp.replication.datacenters.marks import WANTED_IS_NEEDED, WANTED_PLACE
 
 STORED_BYTES_MOST: Final = 16 << 10  # every transaction writes the record
@@ -60,7 +60,7 @@ class MissingValues:
             for kind, _, keys, _, content, _ in writes:
                 if kind == WANTED and (request := unpack(content))[WANTED_IS_NEEDED]:
                     self.add(keys[0], request[WANTED_PLACE], entry.seq)
-                elif kind == OVERWRITE or (source != FROM_REMOTE and kind not in (WANTED, EXPECT)):
+                elif kind == OVERWRITE or (source != FROM_REMOTE and kind not in (WANTED, EXPECT, MODIFY)):
                     self.remove(keys)
 
     def to_repeat(self, known_after: int, last: int, dirty: Collection[bytes]) -> dict[bytes, int]:

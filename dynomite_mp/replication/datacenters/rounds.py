@@ -157,6 +157,7 @@ class Round:
         if self.deferrals and self.deferrals.has_any:
             by_place[self.ended.remote.place] = by_place.pop(self.ended.remote.place)
         else:
+            self.ended.answered.clear()
             log.info("shard %s: the catch-up from %s is complete", name, self.ended.remote.datacenter)
 
     def deferrals_of(

@@ -99,6 +99,7 @@ class Shipper:
         self.sent = 0
         self.has_skipped = False
         """The log has dropped entries without writes, whose numbers a third datacenter may have seen."""
+        self.answered: set[bytes] = set()  # see Deferrals.answers
 
     @property
     def confirmed(self) -> int:

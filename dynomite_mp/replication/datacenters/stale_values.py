@@ -11,10 +11,12 @@ again, and the supplier ignores the value. If two shards wait for each other, th
 from collections.abc import Collection, Sequence
 
 from dynomite_mp.protocol.log.entries import Write
-from dynomite_mp.replication.datacenters.copied_values import Page, is_ahead
+from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, is_ahead
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import WANTED_FORM, Marks, Seen
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
+from dynomite_mp.replication.datacenters.window import KeyWindow
 
 
 class StaleValues:
@@ -36,13 +38,34 @@ class StaleValues:
         self.note(key, value)
         self._merger.want(entry, key, supplier, True, WHOLE)
 
-    def is_asked_after_expiry(self, page: Page, key: bytes, theirs: Marks, place: int) -> bool:
-        """Return whether a page's source has asked this shard, which is at `place`, for a key with a past deadline.
-        A request names no supplier after a write of the source's own clients."""
-        if not theirs.request or theirs.supplier not in (0, place) or page.is_whole or page.forks:
+    def needs_renewed(self, page: Page, key: bytes, theirs: Marks, place: int) -> bool:
+        """Return whether a page's source needs the value of this shard, which is at `place`, after a deadline.
+
+        The source may have asked for the key. Or it has created the key again."""
+        if theirs.supplier not in (0, place) or page.is_whole or page.forks or self._missing.supplier_of(key):
             return False
-        now_us = self._merger.now_ms * 1000
-        return not self._missing.supplier_of(key) and self._merger.lifetimes.of(key, now_us).has_expired(now_us)
+        if theirs.request and self._merger.has_renewed(key):
+            return self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000).has_expired(now_us)
+        return self.is_less_complete(key, theirs)
+
+    def is_less_complete(self, key: bytes, theirs: Marks) -> bool:
+        """Return whether the source has created the key again after a deadline that this shard has replaced."""
+        if theirs.complete_since <= 0 or not self._merger.has_renewed(key):
+            return False
+        lifetime = self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000)
+        copied = Lifetime.of_copy(0, theirs.complete_since)
+        return lifetime.has_expired(theirs.complete_since) and lifetime.outlasts(copied, now_us)
+
+    def keep_renewed(self, key: bytes, taking: Verdict, *, is_stale: bool) -> Verdict:
+        is_incomplete = is_stale and not taking.repeats  # it is missing the writes for which the source waits
+        if is_incomplete and not self._merger.has_renewed(key):
+            self._merger.lifetimes.note_incomplete(key)
+        return Verdict(False, taking.marks, sends=True, asks=taking.asks)
+
+    def has_later_value(self, entry: Arrived, key: bytes, window: KeyWindow, own: int) -> bool:
+        """Return whether a later concurrent value wins over the entry's. A stale one does not, against its supplier."""
+        is_stale = self._missing.supplier_of(key) == entry.place and window.has_sent_value(own)
+        return not is_stale and window.has_later_value(entry.origin, entry.seen, entry.clock)
 
     def still_awaited(self, entry: Arrived, key: bytes, mine: Seen, seen: Seen) -> int:
         """Return the key's supplier, or 0, if a third datacenter's value with the vector `seen` may be stale too."""

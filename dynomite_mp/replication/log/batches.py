@@ -393,7 +393,7 @@ class Batches:
             if batch.arrivals is not None:
                 batch.arrivals.note_missing(copy.missing)
             elif copy.missing.keys:
-                copy.missing.remove(batch.journal)
+                copy.missing.remove([key for *_, keys in batch.overwrites for key in keys])
             record = copy.record(self._term, copy.log.last + 1, batch.journal, origins, None, batch.overwrites)
         elif not batch.works:
             return

@@ -89,6 +89,11 @@ class RollingPartitions:
             if not least <= count <= least + self.outcomes[words, Outcome.UNKNOWN]:
                 self.problems.append(f"{words} was acknowledged {least} times, and counts {count} times")
 
+    def _end(self):
+        """The last links return while the clients still write."""
+        self.world.run(2.5)
+        self._is_over = True
+
     def go(self):
         world, rng = self.world, self.world.rng
         machines = list({one.datacenter: one for one in world.machines.values()}.values())
@@ -99,8 +104,7 @@ class RollingPartitions:
         for _ in range(ROUNDS):
             machine = rng.choice([one for one in machines if one is not machine])
             self._isolate(machine, rng.choice((0.7, 1.2, 2.2, 2.4, 3, 4.3)) + rng.random() * 0.4)
-        world.run(2.5)
-        self._is_over = True
+        self._end()
         assert world.run(SETTLE_S, lambda: not self._asking), "a request has no reply"
         settle_all(world)
         self.problems += remote_differences(world)

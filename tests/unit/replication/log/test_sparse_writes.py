@@ -2,6 +2,8 @@
 
 import pytest
 
+from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log import renewed_keys
 from tests.sim.log.datacenters import datacenter_of, datacenters, settled
 from tests.sim.log.runs import partition, send
 from tests.sim.log.scripts import stored
@@ -60,19 +62,37 @@ def test_a_removal_that_overtakes_the_addition_of_its_element_still_counts(creat
     settled(world)
 
 
-@pytest.mark.parametrize("heals_after_s", [0.2, 0.5])
-def test_a_key_that_is_created_again_during_a_catch_up_keeps_its_renewed_value(heals_after_s, monkeypatch):
-    world, renewer, other, absent = datacenters(3)
+def renewed_counters(machine):
+    """Return keys that are renewed every second, and a function that takes their deadlines away."""
     keys, is_renewing = [f"k{number}" for number in range(40)], True
 
     def renew():
         for key in keys if is_renewing else ():
-            send(renewer, (b"PEXPIRE", key.encode(), b"3500"), "DC_QUORUM", lambda *_: None)
-        world.at(1_000_000, renew)
+            send(machine, (b"PEXPIRE", key.encode(), b"3500"), "DC_QUORUM", lambda *_: None)
+        machine.world.at(1_000_000, renew)
 
-    write(renewer, *(f"INCRBY {key} 1000" for key in keys))
+    def stop():
+        nonlocal is_renewing
+        is_renewing = False
+        write(machine, *(f"PERSIST {key}" for key in keys))
+
+    write(machine, *(f"INCRBY {key} 1000" for key in keys))
     renew()
-    world.run(0.5)
+    machine.world.run(0.5)
+    return keys, stop
+
+
+def increment_each(machine, keys):
+    for key in keys:
+        write(machine, f"INCR {key}")
+        machine.world.run(0.025)
+    machine.world.run(2)
+
+
+@pytest.mark.parametrize("heals_after_s", [0.2, 0.5])
+def test_a_key_that_is_created_again_during_a_catch_up_keeps_its_renewed_value(heals_after_s, monkeypatch):
+    world, renewer, other, absent = datacenters(3)
+    keys, stop = renewed_counters(renewer)
     heal, _ = (partition(world, [renewer.member], [one.member]) for one in (other, absent))
     world.run(2.3)
     write(absent, "INCR other")
@@ -82,12 +102,29 @@ def test_a_key_that_is_created_again_during_a_catch_up_keeps_its_renewed_value(h
     own = leader(renewer).exchange.catch_up  # its catch-up begins at once, so the source's entries wait for that
     monkeypatch.setattr(own, "is_absent", lambda place: not own._shippers[place].status)
     world.at(heals_after_s * 1e6, heal)
-    for key in keys:
-        write(other, f"INCR {key}")
-        world.run(0.025)
-    world.run(2)
-    is_renewing = False
-    write(renewer, *(f"PERSIST {key}" for key in keys))
+    increment_each(other, keys)
+    stop()
     heal_all()
     settled(world)
     assert [stored(other, key) for key in keys] == [b"1001"] * len(keys)
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("heals_after_s", [0.2, 0.5])
+def test_a_renewed_value_also_survives_if_the_other_log_has_dropped_earlier_entries(count, heals_after_s):
+    world, renewer, other, *_ = datacenters(count, limits=Limits(log_bytes=200_000, recent_bytes=1500))
+    keys, stop = renewed_counters(renewer)
+    heal = isolate(renewer)
+    write(other, *[f"SET filler {'x' * 10_000}"] * 30)
+    world.run(2.2)
+    world.at(heals_after_s * 1e6, heal)
+    increment_each(other, keys)
+    stop()
+    settled(world)
+    assert [stored(other, key) for key in keys] == [b"1001"] * len(keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [4, 6, 17, 21, 29])
+def test_a_renewed_key_keeps_the_additions_of_its_renewer(seed):
+    assert renewed_keys.problems_of(seed) == []
