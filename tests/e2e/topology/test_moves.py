@@ -334,6 +334,20 @@ def test_a_removal_is_refused_if_the_remaining_node_has_too_little_memory(nodes)
     assert order(first)["version"] == 0
 
 
+@pytest.mark.slow
+def test_a_plan_counts_the_memory_of_deadlines(nodes):
+    def needed_bytes():
+        return max(row["needs_bytes"] for row in order(first, f"/plan/remove={address(second)}", "POST")["nodes"])
+
+    first, second = started(nodes, {"dc1": {"r1": 2}})
+    with second.store() as store:  # only the node that leaves gets them
+        script = "for i = 1, 20000 do redis.call(ARGV[1], 'k' .. i, 9000) end"
+        store.call("eval", script, 0, "set")
+        before = needed_bytes()
+        store.call("eval", script, 0, "expire")
+    assert needed_bytes() > before + 20_000 * 24
+
+
 def test_a_copied_key_is_reloaded_if_a_script_of_its_future_owner_writes_it(nodes):
     def keys_at(node):
         with node.store() as store:

@@ -29,6 +29,7 @@ ON_DISK: Final = b"\ndisk_takes_writes:"
 NO_EVICTION: Final = re.compile(rb"maxmemory_policy:noeviction|STAT evictions off")
 EVICTS_EXPIRING: Final = b"maxmemory_policy:volatile"
 EXPIRING: Final = re.compile(rb"(?m)^db\d+:keys=\d+,expires=(\d+)")
+DEADLINE_BYTES: Final = 48  # in the table of deadlines, which used_memory_dataset omits
 SLAB_SHARE: Final = 0.8  # of memcached's memory is sure to hold items, because each has a chunk of the next size
 
 
@@ -63,7 +64,9 @@ async def inspect(context: WorkerContext, path: RequestPath, store: Datastore) -
             (told,) = yield Exchange(b"stats settings\r\n", 1)
         evicts = not NO_EVICTION.search(told)
         limit = int(limit * SLAB_SHARE) if is_memcached and not evicts else limit
-        kept = keys - sum(map(int, EXPIRING.findall(told))) if EVICTS_EXPIRING in told and sample else 0
+        expiring = sum(map(int, EXPIRING.findall(told)))
+        size_bytes += 0 if ON_DISK in told else expiring * DEADLINE_BYTES
+        kept = keys - expiring if EVICTS_EXPIRING in told and sample else 0
         found = Contents(sample, 0, 0, used, limit, evicts, ids, kept_percent=100 * kept // max(keys, 1))
         if find_missing := LOG_STORES[context.config.data_store].missing_database:
             served, key_in = context.config.databases, LOG_STORES[context.config.data_store].key_in
