@@ -206,7 +206,7 @@ class Arrivals:
         rules = self._datastore.flush_rules
         is_whole = partial(self._datastore.discards_value, now_ms=0) if rules else None
         page = page._replace(may_skip=not self._datastore.merges_every_write, is_whole=is_whole)
-        values, lifetimes, now = page.values, self._merger.lifetimes, self._now_us
+        values, lifetimes, now, own = page.values, self._merger.lifetimes, self._now_us, place_of(self._own)
         self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
         self._marks.update(marks)
         self._is_copying, plain, merged = True, list[Write](), list[Merged]()
@@ -220,10 +220,11 @@ class Arrivals:
                 continue
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours, theirs = self._marks.setdefault(key, Marks()), Marks.unpacked(packed)
+            self._stale.drop_needless_wait(page, key, theirs, own, partial(repeats.is_removal, self._datastore, writes))
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             away, is_stale = theirs.supplier if theirs.supplier in self._absent else 0, bool(theirs.supplier)
             is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
-            is_asked = self._stale.needs_renewed(page, key, theirs, place_of(self._own))
+            is_asked = self._stale.needs_renewed(page, key, theirs, own)
             verdict = self._judge_value(page, key, writes, theirs, window)
             if is_asked and verdict.marks and self._answers_first(page, key, theirs, window):
                 continue

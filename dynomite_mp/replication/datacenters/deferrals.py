@@ -114,22 +114,20 @@ class Deferrals:
     def answers(self, key: bytes, place: int) -> bool:
         """Return whether to skip a key for which that source needs this shard's value, and to send that value. Each key
         is sent once until a catch-up completes."""
-        answered = self._shippers[place].answered
-        if is_new := self._gets_values and key not in answered and len(answered) < ANSWERED_MOST:
+        answered, gets_it = self._shippers[place].answered, self._positions.origin in self._by_log or self._will_fetch
+        if is_new := gets_it and key not in answered and len(answered) < ANSWERED_MOST:
             answered.add(key)
         self.has_any |= is_new
         return is_new
 
     def awaits_answer(self, key: bytes, place: int, theirs: Marks, window: KeyWindow) -> bool:
-        """Return whether to skip such a key again, because its value is still on the way."""
-        is_sent = key in self._shippers[place].answered and window.has_sent_value(self._positions.origin)
-        defers = is_sent and self._gets_values and bool(window.unseen_value(theirs.contains))
+        """Return whether to skip such a key again, because an entry with its value is on the way. A source that
+        copies the key instead may skip it too."""
+        own = self._positions.origin
+        is_sent = key in self._shippers[place].answered and window.has_sent_value(own)
+        defers = is_sent and own in self._by_log and bool(window.unseen_value(theirs.contains))
         self.has_any |= defers
         return defers
-
-    @property
-    def _gets_values(self) -> bool:
-        return self._positions.origin in self._by_log or self._will_fetch
 
     def _has_written(self, ours: Marks, window: KeyWindow) -> bool:
         """Return whether the key has a write of this shard for which another datacenter may wait."""

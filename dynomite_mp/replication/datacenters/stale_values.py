@@ -8,7 +8,7 @@ Invariant: a stale value ends no wait. Its SENT_VALUE names the supplier. The se
 again, and the supplier ignores the value. If two shards wait for each other, the value with the later write counts.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, is_ahead
@@ -37,6 +37,17 @@ class StaleValues:
         """Let the key wait for the same supplier as that value."""
         self.note(key, value)
         self._merger.want(entry, key, supplier, True, WHOLE)
+
+    def drop_needless_wait(
+        self, page: Page, key: bytes, theirs: Marks, place: int, is_removal: Callable[[], bool]
+    ) -> None:
+        """Count a page's existing key as complete if it waits in vain for this shard's renewed value. The source has
+        renewed the key too, and has only marks of that write."""
+        if theirs.supplier != place or page.is_whole or page.forks or not self._merger.has_renewed(key):
+            return
+        lifetime = self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000)
+        if lifetime.has_expired(now_us) and not (lifetime.has_expired(theirs.complete_since) or is_removal()):
+            theirs.supplier = 0
 
     def needs_renewed(self, page: Page, key: bytes, theirs: Marks, place: int) -> bool:
         """Return whether a page's source needs the value of this shard, which is at `place`, after a deadline.
