@@ -450,7 +450,7 @@ class CatchUp:
         self.floors.note(shipper, values.floor)
         is_stale = mode is Mode.FILLS and self._fills.would_undo(own, shipper, values.seen)
         if is_stale or (mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen)):
-            self._round = None
+            self._round, self._interrupted = None, None if is_stale else own  # the page may only be too old
             return None
         if mode is Mode.MERGES and not own.logged and self._starts_search(own, values):
             return None

@@ -228,10 +228,18 @@ def _compare(
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
     takes = max((mark.clock for mark in unseen), default=0) > latest
-    replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)])
-    known = max((mark.overwritten for mark in (theirs if takes else ours).writes.values()), default=0)  # to the winner
-    deletes = page.is_whole is not None and (replaced > known if takes else overwritten > max(replaced, known))
+    replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)]) if takes else overwritten
+    known = _last_overwrite(theirs) if takes else _last_overwrite(ours, items, overwrites)  # to the winner
+    deletes = page.is_whole is not None and replaced > known
     return Verdict(takes or deletes, kept, sends=True, deletes=deletes, may_wait=not (is_stale or page.forks))
+
+
+def _last_overwrite(marks: Marks, items: Sequence[Item] = (), overwrites: Collection[int] = ()) -> int:
+    """Return the clock of a side's last overwrite. `overwrites` are the clocks of those among its logged `items`.
+
+    A mark also counts a miss as an overwrite, although an earlier item may have arrived since. So the log decides."""
+    marked = {mark.overwritten for mark in marks.writes.values()} - {item.clock for item in items}
+    return max([0, *marked, *overwrites])
 
 
 def _overwrites(write: Write) -> bool:

@@ -1,9 +1,11 @@
 """A catch-up must not trust a vector that claims more writes than a value has, or fewer."""
 
+from itertools import count
 from unittest.mock import Mock
 
 from dynomite_mp.protocol.log.entries import Entry, entry_of
 from dynomite_mp.protocol.log.messages import RemoteValues
+from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, note_marks
@@ -14,6 +16,9 @@ from dynomite_mp.replication.datacenters.window import KeyWindow
 from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.datacenters import call, datacenters, settled
 from tests.sim.log.runs import FAULTS
+from tests.sim.log.scripts import stored
+from tests.unit.replication.log.test_catch_up import isolate
+from tests.unit.replication.log.test_slow_remote_links import fill
 
 
 def caught_up():
@@ -123,3 +128,35 @@ def test_a_key_is_added_if_the_floor_is_of_writes_that_the_source_has_only_for_o
     values = RemoteValues(0, 0, None, {source: 9, former: 0}, {former: 4}, 0, {}, ())
     page = Page(2, source, values, Mode.ADDS, {own: 1, source: 9, former: 0}, True, False, {})
     assert judge(page, Marks(), Marks(), KeyWindow(), own).takes
+
+
+def test_a_cache_deletes_a_key_whose_only_later_overwrite_is_a_logged_miss():
+    own, source = 2, 4
+    values = RemoteValues(0, 0, None, {own: 1, source: 9}, {}, 0, {}, ())
+    page = Page(0, source, values, Mode.MERGES, {own: 5, source: 1}, True, False, {}, is_whole="set".__eq__)
+
+    def deletes(write):
+        items = [Mock(clock=30, write=write)]
+        window = Mock(wraps=KeyWindow(), items=items, marks=None, unseen=lambda *_: items)
+        return judge(page, Marks({source: Mark(9, 20, 20)}), Marks({own: Mark(3, 30, 30)}), window, own).deletes
+
+    assert (deletes("miss"), deletes("set")) == (True, False)
+
+
+def test_a_copy_continues_behind_a_page_that_is_older_than_the_floor(monkeypatch):
+    world, one, other = datacenters(limits=Limits(log_bytes=6000, recent_bytes=1500))
+    heal = isolate(other)
+    fill(one, 1000, 8000)
+    pages, take_page = count(1), CatchUp.take_page
+
+    def with_risen_floor(catch_up):
+        with monkeypatch.context() as patch:
+            if next(pages) % 20 == 0:  # the copy needs more pages than that
+                patch.setattr(catch_up.floors, "may_merge", lambda *_: False)
+            return take_page(catch_up)
+
+    monkeypatch.setattr(CatchUp, "take_page", with_risen_floor)
+    heal()
+    world.run(30)
+    settled(world)
+    assert next(pages) > 40 and all(stored(other, f"k{number}") for number in range(1000))
