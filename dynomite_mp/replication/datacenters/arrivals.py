@@ -220,11 +220,12 @@ class Arrivals:
                 continue
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours, theirs = self._marks.setdefault(key, Marks()), Marks.unpacked(packed)
-            self._stale.drop_needless_wait(page, key, theirs, own, partial(repeats.is_removal, self._datastore, writes))
+            is_removal = partial(repeats.is_removal, self._datastore, writes)
+            self._stale.drop_needless_wait(page, key, theirs, own, is_removal)
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
             away, is_stale = theirs.supplier if theirs.supplier in self._absent else 0, bool(theirs.supplier)
             is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
-            is_asked = self._stale.needs_renewed(page, key, theirs, own)
+            is_asked = self._stale.needs_renewed(page, key, theirs, own, is_removal)
             verdict = self._judge_value(page, key, writes, theirs, window)
             if is_asked and verdict.marks and self._answers_first(page, key, theirs, window):
                 continue
@@ -247,15 +248,14 @@ class Arrivals:
                 verdict = verdict._replace(sends=True)
             if verdict.sends:
                 self.to_send[key] = is_asked and verdict.marks is None, WHOLE
-            if verdict.takes:
-                self._values[key] = False
+            self._values |= {key: False} if verdict.takes else {}
             if verdict.marks is None:
                 plain += writes if verdict.takes else ()
                 continue
             if verdict.sends and verdict.marks.writes:
                 self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
-            lifetime = lifetimes.of(key, now)
-            ours.contains, reply = verdict.marks.contains, copied_reply(key, verdict.marks, lifetime.packed)
+            ours.contains = verdict.marks.contains
+            reply = copied_reply(key, verdict.marks, lifetimes.of(key, now).packed)
             taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged

@@ -314,7 +314,7 @@ class Peering:
         if (page := self.catch_up.next_page) is None or not is_due:
             return False
         place, seen = page
-        return seen is None or self.history.read_some(place, seen, may_skip=False)
+        return seen is None or self.history.read_for_page(place, seen, self._seen_by.get(place, {}))
 
     def merge_page(self, executor: Executor) -> Job[tuple[Arrivals, Page, Sequence[Merged]] | None]:
         is_readable = yield from self.catch_up.try_page(executor, self.history.fitting)

@@ -145,7 +145,8 @@ class Marks:
             self.gap = Gap(self.gap.earlier, self.gap.next_seq, seq)
 
     def note_expiry(self, write: Write, clock: int, *, was_absent: bool) -> None:
-        """Keep `complete_since`. A key that was deleted or emptied has lost its deadline, so it is missing by right."""
+        """Keep `complete_since`. A key that was deleted or emptied has lost its deadline, so it is missing by right.
+        `clock` is the entry's, because a merged write can be older than the deadline at which the key has expired."""
         kind, _, _, _, content, deadline = write
         if kind == OVERWRITE or content == EMPTIED:
             self.complete_since = 0 if deadline > 0 else NO_DEADLINE
@@ -283,7 +284,7 @@ def note_marks(
                 if fields:
                     own.complete_since = fields[VALUE_LIFETIME][LIFETIME_COMPLETE]
                 else:
-                    own.note_expiry(write, clock, was_absent=key in absent)
+                    own.note_expiry(write, entry.clock, was_absent=key in absent)
                 if fields or kind in (SENT_VALUE, CHECKPOINT):
                     own.value = ValueMark(origin, number, clock)
                     own.contains = fields[VALUE_CONTAINS] if fields else own.contains

@@ -152,6 +152,12 @@ class MergeHistory:
         self._is_wanted = self.window.until < self._copy.log.last
         return not self._is_wanted
 
+    def read_for_page(self, place: int, seen: Seen, earlier: Seen) -> bool:
+        """Like `read_some`. `earlier` is the vector of that shard's last merged entry. A page stands for all writes
+        since, so it may have one that has not seen a renewal, although the page's vector has."""
+        oldest = {one: min(last, earlier.get(one, last)) for one, last in seen.items()}
+        return self.read_some(place, oldest, may_skip=False)
+
     def load_some(self, origin: int, request: Request) -> bool:
         """Load the history of some more of a request's keys. Return whether all have had their turn.
 

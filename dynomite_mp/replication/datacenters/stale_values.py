@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Sequence
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, is_ahead
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
-from dynomite_mp.replication.datacenters.marks import WANTED_FORM, Marks, Seen
+from dynomite_mp.replication.datacenters.marks import LIFETIME_DEADLINE, NO_DEADLINE, WANTED_FORM, Marks, Seen
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.window import KeyWindow
@@ -49,23 +49,24 @@ class StaleValues:
         if lifetime.has_expired(now_us) and not (lifetime.has_expired(theirs.complete_since) or is_removal()):
             theirs.supplier = 0
 
-    def needs_renewed(self, page: Page, key: bytes, theirs: Marks, place: int) -> bool:
+    def needs_renewed(self, page: Page, key: bytes, theirs: Marks, place: int, is_removal: Callable[[], bool]) -> bool:
         """Return whether a page's source needs the value of this shard, which is at `place`, after a deadline.
 
-        The source may have asked for the key. Or it has created the key again."""
+        The source may have asked for the key, may have lost a write with it, or may have created it again."""
         if theirs.supplier not in (0, place) or page.is_whole or page.forks or self._missing.supplier_of(key):
             return False
-        if theirs.request and self._merger.has_renewed(key):
+        if self._merger.has_renewed(key) and (theirs.request or (_may_have_expired(page, theirs) and is_removal())):
             return self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000).has_expired(now_us)
         return self.is_less_complete(key, theirs)
 
     def is_less_complete(self, key: bytes, theirs: Marks) -> bool:
-        """Return whether the source has created the key again after a deadline that this shard has replaced."""
-        if theirs.complete_since <= 0 or not self._merger.has_renewed(key):
+        """Return whether the source has created the key again after a deadline that was replaced in time here,
+        by a client or by a merge."""
+        if theirs.complete_since <= 0:
             return False
         lifetime = self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000)
-        copied = Lifetime.of_copy(0, theirs.complete_since)
-        return lifetime.has_expired(theirs.complete_since) and lifetime.outlasts(copied, now_us)
+        copied, deadline = Lifetime.of_copy(0, theirs.complete_since), lifetime.packed[LIFETIME_DEADLINE]
+        return lifetime.has_expired(min(theirs.complete_since, deadline - 1)) and lifetime.outlasts(copied, now_us)
 
     def keep_renewed(self, key: bytes, taking: Verdict, *, is_stale: bool) -> Verdict:
         is_incomplete = is_stale and not taking.repeats  # it is missing the writes for which the source waits
@@ -104,3 +105,9 @@ class StaleValues:
         if place not in self._absent or place == entry.place or key in self._known:
             return (place,)
         return (entry.place, place) if is_needed else (entry.place,)
+
+
+def _may_have_expired(page: Page, theirs: Marks) -> bool:
+    """Return whether the source has a new write of the key, and has neither deleted nor emptied the key."""
+    is_written = bool(theirs.known_beyond(page.mine)) and not theirs.has_overwrite(page.mine)
+    return is_written and theirs.complete_since != NO_DEADLINE
