@@ -45,6 +45,8 @@ class StaleValues:
         renewed the key too, and has only marks of that write."""
         if theirs.supplier != place or page.is_whole or page.forks or not self._merger.has_renewed(key):
             return
+        if page.origin not in theirs.known_beyond(page.mine):  # then it waits for a write that it has skipped
+            return
         lifetime = self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000)
         if lifetime.has_expired(now_us) and not (lifetime.has_expired(theirs.complete_since) or is_removal()):
             theirs.supplier = 0
