@@ -81,7 +81,8 @@ class Deferrals:
             return
         sent = {one.status.origin: one.status.sent for one in self._shippers.values() if one.status}
         self._by_log = {one: sent.get(one, UNLIMITED) for one in mine if one not in gone}
-        self._will_fetch = statuses[place].origins.get(slot(Slot.NOTICE, positions.origin), 0) < notice
+        has_notice = statuses[place].origins.get(slot(Slot.NOTICE, positions.origin), 0) < notice
+        self._will_fetch = has_notice and covers(mine, values.floor)  # otherwise it waits for this catch-up's end
 
     def defers(self, key: bytes, theirs: Marks, ours: Marks, window: KeyWindow) -> bool:
         """Return whether to skip a key of which the later value would win. `theirs` and `ours`: after `judge`."""
