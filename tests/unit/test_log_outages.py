@@ -50,6 +50,11 @@ def test_no_key_is_deferred_to_a_source_that_waits_for_the_end_of_the_catch_up()
 
 
 @pytest.mark.slow
+def test_an_earlier_value_ends_no_request_that_a_catch_up_passes_over():
+    assert not (problems := problems_of(2121)), "\n".join(problems)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATACENTER_MUTANTS)
 def test_a_mutant_without_one_rule_between_datacenters_is_caught(name):
     """A mutant that merely crashes proves nothing about the checks, and neither does a seed that fails without it."""

@@ -120,11 +120,14 @@ class Marks:
     complete_since: int = field(default=0, compare=False)
     """The clock at which the key was last created again, or has lost a write to its expiry. See lifetime.pyx.
     NO_DEADLINE: it cannot have expired since its last overwrite or removal."""
+    requested_at: int = field(default=0, compare=False)
+    """With a request: the clock of its entry."""
 
     @property
     def packed(self) -> bytes:
         fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
         optional = [self.gap, self.unlogged, self.expired_by if self.request else 0, self.complete_since]
+        optional.append(self.requested_at if self.request else 0)
         while optional and optional[-1] in (None, 0):
             optional.pop()
         return pack((*fields, *optional))
@@ -155,10 +158,16 @@ class Marks:
         elif (was_absent and kind in (MODIFY, CREATE)) or _has_expired(write):
             self.complete_since = clock
 
+    def end_request(self, clock: int) -> None:
+        """Call this when the key takes a whole value that was sent at that clock. A request without a supplier outlasts
+        an earlier value, because the shard may have ignored a later one that the other datacenters take."""
+        if self.supplier or clock > self.requested_at:
+            self.request = 0
+
     def note_copied(self, copied: "Marks") -> None:
         """Add the marks of a copied value. The writes that the log does not have count as before the gap."""
         self.join(copied)
-        self.request = 0
+        self.end_request(copied.value.clock if copied.value else 0)
         if self.gap:
             self.gap = self.gap._replace(earlier=joined(self.gap.earlier, copied.only_copied))
 
@@ -278,8 +287,10 @@ def note_marks(
                     written = written_by(fields[VALUE_LIFETIME], clock)
                     own.add(origin, Mark(number, written))  # the value brings a skipped write, which has left no mark
                 if kind == WANTED:
-                    own.request = number
-                elif fields or (source != FROM_REMOTE and kind != MODIFY):  # a change builds on the incomplete value
+                    own.request, own.requested_at = number, entry.clock
+                elif fields:
+                    own.end_request(clock)
+                elif source != FROM_REMOTE and kind != MODIFY:  # a change builds on the incomplete value
                     own.request = 0
                 if fields:
                     own.complete_since = fields[VALUE_LIFETIME][LIFETIME_COMPLETE]
