@@ -31,20 +31,21 @@ Invariants:
 """
 
 import logging
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
 from dynomite_mp.replication.datacenters import old_keys, rollbacks, rounds
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, awaits_result, is_ahead
+from dynomite_mp.replication.datacenters.chosen_sides import ChosenSides
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.fill_sources import FillSources, Sources
 from dynomite_mp.replication.datacenters.floors import Floors
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, remote_origins, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.rounds import Round, Source, bases_beyond, has_expired_keys, has_notice
+from dynomite_mp.replication.datacenters.result_search import ResultSearch
+from dynomite_mp.replication.datacenters.rounds import Round, bases_beyond, has_expired_keys, has_notice
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.bulk import VALUES
 from dynomite_mp.replication.log.diagnosis import Diagnosis
@@ -75,7 +76,7 @@ class CatchUp:
         self._blocked: list[Shipper] = []
         self._overtaking: list[int] = []  # origins
         self._tried: set[Shipper] = set()  # the sources of catch-ups that have left it blocked
-        self._searched: set[tuple[int, int]] = set()  # see Round.search
+        self._search, self._chosen = ResultSearch(positions, self._shippers, self._mode), ChosenSides(copy, positions)
         self._has_served, self._gives_up, self._left = False, False, dict[int, int]()  # see Slot.LEFT for the last
         self.old_keys = old_keys.OldKeys(copy, positions.place, has_generation=has_generation(env.me))
         self._preferred = ""  # the datacenter that an operator has chosen, if the keys are outdated
@@ -227,6 +228,8 @@ class CatchUp:
             if self._round is None:
                 logged = {**self._vector_of(one, status), status.origin: UNLIMITED}
                 self._start(mode, [one], None if missing else logged)
+        if self.state is CatchingUp.WAITS and (chosen := self._chosen.unfinished(self._blocked)):
+            self._replace_from(chosen[0].remote.datacenter, chosen, is_repeated=True)
         for one, status in sources.items():
             if self._round is None and has_expired_keys(status, origins, self._positions.origin):
                 if self._copy.datastore.flush_rules is None:
@@ -327,7 +330,12 @@ class CatchUp:
                 self._preferred = name
             elif order.leader in one.remote.shard.members:
                 self._env.host.count("log_incomplete_merges")
-                self._start(Mode.REPLACES, [own for own in self._blocked if own.remote.datacenter == name])
+                self._replace_from(name, self._blocked, is_repeated=False)
+
+    def _replace_from(self, datacenter: str, sources: Sequence[Shipper], *, is_repeated: bool) -> None:
+        self._start(Mode.REPLACES, [one for one in sources if one.remote.datacenter == datacenter])
+        if self._round is not None:
+            self._chosen.prepare(self._round, is_repeated=is_repeated)
 
     def new_origins(self) -> dict[int, int]:
         """Return the origins of a notice, of an interrupted full sync, or of its end by an operator's order."""
@@ -352,22 +360,6 @@ class CatchUp:
         self._round, self._interrupted, self._env.has_update = new.continuing(self._interrupted), None, True
         verb = "begins" if self._round is new else "continues"
         log.info("shard %s: a catch-up from %s %s", self._name, self.source, verb)
-
-    def _starts_search(self, own: Round, values: RemoteValues) -> bool:
-        """Interrupt the catch-up, and fetch the keys of the shard's lost writes from a third datacenter."""
-        positions, place, source = self._positions, self._positions.place, own.sources[0].shipper.remote.place
-        own.needs_result = own.needs_result or awaits_result(values, positions.now(source), place)
-        for other in sorted(positions.sharing[source] - {place, source}) if own.needs_result else ():
-            one = self._shippers[other]
-            if not (one.status and one.status.supplies) or (positions.origin, one.status.origin) in self._searched:
-                continue
-            theirs = {**self._vector_of(one, one.status), one.status.origin: UNLIMITED}
-            if is_ahead(theirs, positions.now(other), place) and self._mode(one, one.status) is Mode.MERGES:
-                logged = {origin: last for origin, last in theirs.items() if place_of(origin) != place}
-                self._round = Round(Mode.MERGES, deque([Source(one, one.target)]), logged)
-                self._round.search = positions.origin, one.status.origin
-                return True
-        return False
 
     def next_job(self) -> Job[None] | None:
         if (own := self._round) is not None and own.awaits_table(self._copy.log):
@@ -449,10 +441,12 @@ class CatchUp:
             return own.page_of_keys(shipper, values, is_last=self._advance(own, values))
         self.floors.note(shipper, values.floor)
         is_stale = mode is Mode.FILLS and self._fills.would_undo(own, shipper, values.seen)
+        is_stale |= own.is_repeated and not self._chosen.still_holds(shipper)
         if is_stale or (mode is Mode.MERGES and not self.floors.may_merge(shipper, values.seen)):
             self._round, self._interrupted = None, None if is_stale else own  # the page may only be too old
             return None
-        if mode is Mode.MERGES and not own.logged and self._starts_search(own, values):
+        if mode is Mode.MERGES and not own.logged and (search := self._search.round_before(own, values)):
+            self._round = search
             return None
         mine, unnamed = positions.now(place), {} if own.logged or not own.has_keys else self.floors.missing(shipper)
         values = values._replace(floor=joined(values.floor, unnamed))  # a copied floor may hide a deletion
@@ -473,13 +467,13 @@ class CatchUp:
             origins |= self.floors.stored(shipper, values.clock)
         if is_first and mode is Mode.FILLS and not self._has_begun_fill:
             origins[FILL] = self._copy.origins.get(FILL, 0) + 1
-        origins |= own.decision if is_first else {}
+        origins |= (own.decision if is_first else {}) | (self._chosen.of_page(own) if mode is Mode.REPLACES else {})
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
         page = page._replace(awaited_keys=own.awaited.get(own.index, ()))
         if is_last := self._advance(own, values):
             self._tried |= {shipper} if self._blocked else set()
-            self._searched |= {own.search} if own.search else set()
+            self._search.note_end(own)
             page = page._replace(result=own.result(positions, self._copy.origins))
         origins |= own.bases(positions, is_first=is_first, is_last=is_last)
         deferrals = own.deferrals_of(page, positions, self._shippers, self.orphaned, self._copy.origins.get(NOTICE, 0))

@@ -70,6 +70,7 @@ class Slot(IntEnum):
     UNSENT = 26  # the last entry with writes by a leader that knew of no other datacenter; see unsent_entries.py
     UNCLEAN = 27  # the entry behind which such a leader has begun after an unclean election
     SERVED = 28  # of an own origin: its last entry with writes before the shard began a full sync; see copied_part.py
+    CHOSEN = 29  # of an own origin, a source's origin and a field: see chosen_sides.py
 
 
 class Sync(IntEnum):

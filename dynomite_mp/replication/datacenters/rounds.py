@@ -54,6 +54,8 @@ class Round:
     """The places of the sources that own those keys. They delete no key, and the other sources replace their ranges."""
     decision: dict[int, int] = field(default_factory=dict)
     """The origins that keep the choice of sources through restarts and elections. The first page stores them."""
+    is_repeated: bool = False
+    """It has begun again by a stored choice; see chosen_sides.py."""
     is_partial: bool = False
     """The shard's keys have no position, and these sources own only some of them. The rest stay."""
     results: dict[int, Seen] = field(default_factory=dict)

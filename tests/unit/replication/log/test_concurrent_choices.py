@@ -14,6 +14,8 @@ from tests.sim.log.scripts import stored
 from tests.unit.replication.log.test_catch_up import isolate, leader, write
 from tests.unit.replication.log.test_lost_tables import lose_table
 
+HALF_COPIED_KEYS = 60
+
 
 def cut(one, other):
     return partition(one.world, [one.member], [other.member])
@@ -126,3 +128,78 @@ def test_the_side_that_gives_up_its_writes_loses_none_after_the_choice(racks):
             world.run(0.05)
         settled(world)
     assert len(keys) > 3 and [stored(chosen, key) for key in keys] == [b"1"] * len(keys)
+
+
+def lose_all_tables(world):
+    world.run(0.5)
+    for machine in world.machines.values():
+        lose_table(machine, is_trimmed=True)
+
+
+@pytest.fixture
+def half_copied(request):
+    """The losing side's leader and the chosen side's, some pages after the choice."""
+    racks, chosen_racks = getattr(request, "param", (1, 1))
+    world = started(0, racks, 1, LIMITS, remote=[(chosen_racks, 1)])
+    loser, *_, chosen = world.machines.values()
+    heal = isolate(chosen)
+    write(chosen, *(f"SET k{number} v" for number in range(HALF_COPIED_KEYS)))
+    write(loser, "SET given-up v")
+    lose_all_tables(world)
+    heal()
+    loser, chosen = (world.leader_of(one.node.shards[0]) for one in (loser, chosen))
+    assert world.run(15, lambda: choices_of(loser) and choices_of(chosen))
+    with mock.patch.multiple(supplier, PAGE_KEYS_FIRST=1, PAGE_KEYS_MOST=1):
+        loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+        assert world.run(5, lambda: copied(loser) > 10)
+        assert copied(loser) < HALF_COPIED_KEYS
+        yield loser, chosen
+
+
+def copied(machine):
+    return sum(stored(machine, f"k{number}") == b"v" for number in range(HALF_COPIED_KEYS))
+
+
+@pytest.mark.parametrize("half_copied", [(1, 1), (3, 1), (1, 3)], indirect=True, ids=str)
+@pytest.mark.parametrize("side", [0, 1], ids=["the losing side", "the chosen side"])
+def test_a_choice_survives_the_crash_of_a_leader(half_copied, side):
+    (loser, chosen), world = half_copied, half_copied[0].world
+    half_copied[side].kill()
+    world.run(1)
+    half_copied[side].start()
+    settled(world)
+    assert copied(loser) == HALF_COPIED_KEYS and stored(chosen, "given-up") is None
+
+
+def test_a_choice_survives_a_link_failure_and_keeps_the_writes_during_it(half_copied):
+    loser, chosen = half_copied
+    heal = isolate(chosen)
+    loser.world.run(3)
+    write(loser, "INCR later")
+    heal()
+    settled(loser.world)
+    assert copied(loser) == HALF_COPIED_KEYS and stored(chosen, "later") == b"1"
+
+
+@pytest.mark.parametrize("is_copying", [False, True], ids=["during the link failure", "during the next copy"])
+def test_an_operator_chooses_again_if_later_writes_are_no_longer_known(half_copied, is_copying):
+    (loser, chosen), world = half_copied, half_copied[0].world
+    heal = isolate(chosen)
+    world.run(3)
+    write(loser, "INCR later")
+    if is_copying:
+        heal()
+        assert world.run(5, lambda: leader(loser).exchange.catch_up.gives_up_writes)
+    lose_table(loser, is_trimmed=False)
+    if not is_copying:
+        heal()
+    assert world.run(15, lambda: choices_of(loser))
+    assert stored(loser, "later") == b"1"
+
+
+def test_a_choice_ends_with_its_copy(half_copied):
+    loser, _ = half_copied
+    catch_up = leader(loser).exchange.catch_up
+    assert loser.world.run(10, lambda: not catch_up.gives_up_writes)
+    (source,) = catch_up._shippers.values()
+    assert catch_up._chosen.still_holds(source) and not catch_up._chosen.unfinished([source])

@@ -1,0 +1,52 @@
+"""Stores an operator's choice of a side, so that its copy begins again after an election or a link failure.
+
+Invariant: a choice gives up only writes from before it was made. The shard serves while the copy is interrupted. So the
+choice ends when the shard no longer knows which keys were written since, and the operator must then choose again.
+
+A choice names the origins of both shards. So it also ends if one of them may have lost entries.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from dynomite_mp.replication.datacenters.origins import UNNAMED_SEQ, Slot, slot
+from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.rounds import Round
+from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.log.local_copy import LocalCopy
+
+MADE: Final = 0  # the first entry behind the choice
+COMPLETE: Final = 1  # the same number, once the copy has ended
+LAST_PAGE: Final = 2  # the entry of the copy's latest page
+
+
+class ChosenSides:
+    def __init__(self, copy: LocalCopy, positions: Positions) -> None:
+        self._copy, self._positions = copy, positions
+
+    def _slot(self, source: Shipper, field: int) -> int:
+        return slot(Slot.CHOSEN, self._positions.origin, source.incarnation.origin, field)
+
+    def _stored(self, source: Shipper, field: int) -> int:
+        return self._copy.origins.get(self._slot(source, field), 0)
+
+    def prepare(self, own: Round, *, is_repeated: bool) -> None:
+        """Let the round's first page store the choice, and its last page end it."""
+        own.is_repeated = is_repeated
+        for source, _ in own.sources:
+            made = self._stored(source, MADE) if is_repeated else self._copy.log.last + 1
+            own.decision[self._slot(source, MADE)] = own.notices[self._slot(source, COMPLETE)] = made
+
+    def of_page(self, own: Round) -> dict[int, int]:
+        """Return the origins of the next entry, which has a page of that copy."""
+        return {self._slot(source, LAST_PAGE): self._copy.log.last + 1 for source, _ in own.sources}
+
+    def still_holds(self, source: Shipper) -> bool:
+        """Return whether the shard can name all writes since the choice. A third datacenter's floor hides some too."""
+        has_table = self._copy.log.indexed_after < self._stored(source, MADE)
+        return has_table and self._copy.origins.get(UNNAMED_SEQ, 0) <= self._stored(source, LAST_PAGE)
+
+    def unfinished(self, blocked: Iterable[Shipper]) -> Sequence[Shipper]:
+        """Return the chosen shards whose copy can begin again."""
+        begun = (one for one in blocked if self._stored(one, MADE) > self._stored(one, COMPLETE))
+        return list(filter(self.still_holds, begun))
