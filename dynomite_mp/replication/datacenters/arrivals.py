@@ -77,6 +77,7 @@ from dynomite_mp.replication.datacenters.marks import (
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Sync, place_of, remote_origins
+from dynomite_mp.replication.datacenters.renewals import Renewal
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
@@ -221,22 +222,21 @@ class Arrivals:
             window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
             ours, theirs = self._marks.setdefault(key, Marks()), Marks.unpacked(packed)
             is_removal = partial(repeats.is_removal, self._datastore, writes)
-            self._stale.drop_needless_wait(page, key, theirs, own, is_removal)
+            renewal = Renewal(self._merger, page, key, theirs, ours, window, own, is_removal)
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
-            away, is_stale = theirs.supplier if theirs.supplier in self._absent else 0, bool(theirs.supplier)
+            away = theirs.supplier if theirs.supplier in self._absent else 0
             is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
-            is_asked = self._stale.needs_renewed(page, key, theirs, own, is_removal)
+            is_asked = renewal.is_needed(self._missing)
             verdict = self._judge_value(page, key, writes, theirs, window)
             if is_asked and verdict.marks and self._answers_first(page, key, theirs, window):
                 continue
             if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
                 continue
-            if verdict.takes and self._has_missed_renewal(page, key, writes, theirs, is_stale=is_stale):
-                verdict = self._stale.keep_renewed(key, verdict, is_stale=is_stale)
+            verdict = renewal.corrected(verdict)
             if is_unordered and verdict.marks is not None:
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
             if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
-                lifetimes.replace(key, verdict.lifetime(page.mine, theirs), None, now)
+                self._note_copied(page, key, writes, theirs, verdict)
             if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
                 self._stale.note(key, writes)
             elif away and (verdict.takes or is_ahead(values.seen, page.mine, away)):
@@ -283,21 +283,14 @@ class Arrivals:
         is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats, page.values.seen)
         return verdict if is_exact else verdict._replace(takes=False, repeats=())
 
-    def _has_missed_renewal(
-        self, page: Page, key: bytes, writes: Sequence[Write], theirs: Marks, *, is_stale: bool
-    ) -> bool:
-        """Return whether the source's key may be missing only because of a deadline that this side has replaced."""
-        window, now = self._window.keys.get(key), self._now_us
-        if window is None or page.mode is not Mode.MERGES or page.is_whole or theirs.has_overwrite(page.mine):
-            return False
-        if self._stale.is_less_complete(key, theirs):
-            return True
-        lifetime, is_missing = self._merger.lifetimes.of(key, now), repeats.is_removal(self._datastore, writes)
-        if not (lifetime.outlasts(Lifetime.of_result(None, now), now) and (is_stale or is_missing)):
-            return False
-        if is_stale and theirs.expired_by > lifetime.changed:  # a later deadline has replaced this side's renewal
-            return False
-        return is_stale or any(one.clock == lifetime.changed for one in window.unseen(0, theirs.contains))
+    def _note_copied(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, verdict: Verdict) -> None:
+        """Give the key the lifetime of a taken value. Its deadline counts, unless a repeated write changes that."""
+        lifetimes, new = self._merger.lifetimes, verdict.lifetime(page.mine, theirs)
+        changed = lifetimes.of(key, self._now_us).changed
+        is_changed = any(one.clock == changed for one in verdict.repeats)
+        if changed and not (is_changed or page.is_whole or repeats.is_removal(self._datastore, value)):
+            new.note_copied_deadline(value[0][DEADLINE], changed)
+        lifetimes.replace(key, new, None, self._now_us)
 
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""

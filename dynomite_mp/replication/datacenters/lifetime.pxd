@@ -16,6 +16,7 @@ cdef class Lifetime:
     cdef readonly int64_t decided   # the clock of its latest overwrite or write without a merge rule
 
     cdef Lifetime copy(self)
+    cdef Lifetime logged_as(self, packed, bint is_new_value)
     cdef bint is_absent(self, int64_t now) noexcept
     cdef int note_found(self, deadline_ms) except -1
     cdef void note_absent(self, int64_t now) noexcept

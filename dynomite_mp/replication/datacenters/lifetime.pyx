@@ -83,6 +83,11 @@ cdef class Lifetime:
         new.written, new.complete_since = written, max(complete_since, 0)
         return new
 
+    def note_copied_deadline(self, deadline_ms, int64_t changed):
+        """Record the deadline of a value from a catch-up. The change that has set it is not earlier than `changed`."""
+        self.changed = changed
+        self.deadline = self.first_deadline = deadline_us(deadline_ms)
+
     @property
     def packed(self):
         fields = (self.created, self.complete_since, self.cleared, self.changed, self.deadline, self.first_deadline,
@@ -91,6 +96,14 @@ cdef class Lifetime:
 
     cdef Lifetime copy(self):
         return Lifetime.unpacked(self.packed)
+
+    cdef Lifetime logged_as(self, packed, bint is_new_value):
+        """Return the lifetime that the log has with a whole value or a request. The window may reach further back now
+        than when that was logged, and then knows more about the writes of an unchanged value."""
+        cdef Lifetime new = Lifetime.unpacked(packed)
+        if not (is_new_value or new.written):
+            new.written, new.decided = self.written, self.decided
+        return new
 
     cdef bint is_absent(self, int64_t now) noexcept:
         return self.created == ABSENT or self.created < self.deadline <= now
@@ -124,7 +137,7 @@ cdef class Lifetime:
         if not is_applied and logged[DEADLINE] and (is_change or kind == EXPECT):
             self.note_found(logged[DEADLINE])
         elif not is_applied and logged[DEADLINE]:
-            self.first_deadline = min(self.first_deadline, deadline_us(logged[DEADLINE]))
+            self.note_found(logged[DEADLINE])
             self.complete_since = max(self.complete_since, clock)
         if is_applied and self.created == ABSENT and has_effect and (kind == CREATE or not is_change):
             self.created = max(clock, self.cleared) if kind == REPLAY else clock

@@ -8,12 +8,11 @@ Invariant: a stale value ends no wait. Its SENT_VALUE names the supplier. The se
 again, and the supplier ignores the value. If two shards wait for each other, the value with the later write counts.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 
 from dynomite_mp.protocol.log.entries import Write
-from dynomite_mp.replication.datacenters.copied_values import Page, Verdict, is_ahead
-from dynomite_mp.replication.datacenters.lifetime import Lifetime
-from dynomite_mp.replication.datacenters.marks import LIFETIME_DEADLINE, NO_DEADLINE, WANTED_FORM, Marks, Seen
+from dynomite_mp.replication.datacenters.copied_values import is_ahead
+from dynomite_mp.replication.datacenters.marks import WANTED_FORM, Seen
 from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.window import KeyWindow
@@ -37,44 +36,6 @@ class StaleValues:
         """Let the key wait for the same supplier as that value."""
         self.note(key, value)
         self._merger.want(entry, key, supplier, True, WHOLE)
-
-    def drop_needless_wait(
-        self, page: Page, key: bytes, theirs: Marks, place: int, is_removal: Callable[[], bool]
-    ) -> None:
-        """Count a page's existing key as complete if it waits in vain for this shard's renewed value. The source has
-        renewed the key too, and has only marks of that write."""
-        if theirs.supplier != place or page.is_whole or page.forks or not self._merger.has_renewed(key):
-            return
-        if page.origin not in theirs.known_beyond(page.mine):  # then it waits for a write that it has skipped
-            return
-        lifetime = self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000)
-        if lifetime.has_expired(now_us) and not (lifetime.has_expired(theirs.complete_since) or is_removal()):
-            theirs.supplier = 0
-
-    def needs_renewed(self, page: Page, key: bytes, theirs: Marks, place: int, is_removal: Callable[[], bool]) -> bool:
-        """Return whether a page's source needs the value of this shard, which is at `place`, after a deadline.
-
-        The source may have asked for the key, may have lost a write with it, or may have created it again."""
-        if theirs.supplier not in (0, place) or page.is_whole or page.forks or self._missing.supplier_of(key):
-            return False
-        if self._merger.has_renewed(key) and (theirs.request or (_may_have_expired(page, theirs) and is_removal())):
-            return self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000).has_expired(now_us)
-        return self.is_less_complete(key, theirs)
-
-    def is_less_complete(self, key: bytes, theirs: Marks) -> bool:
-        """Return whether the source has created the key again after a deadline that was replaced in time here,
-        by a client or by a merge."""
-        if theirs.complete_since <= 0:
-            return False
-        lifetime = self._merger.lifetimes.of(key, now_us := self._merger.now_ms * 1000)
-        copied, deadline = Lifetime.of_copy(0, theirs.complete_since), lifetime.packed[LIFETIME_DEADLINE]
-        return lifetime.has_expired(min(theirs.complete_since, deadline - 1)) and lifetime.outlasts(copied, now_us)
-
-    def keep_renewed(self, key: bytes, taking: Verdict, *, is_stale: bool) -> Verdict:
-        is_incomplete = is_stale and not taking.repeats  # it is missing the writes for which the source waits
-        if is_incomplete and not self._merger.has_renewed(key):
-            self._merger.lifetimes.note_incomplete(key)
-        return Verdict(False, taking.marks, sends=True, asks=taking.asks)
 
     def has_later_value(self, entry: Arrived, key: bytes, window: KeyWindow, own: int) -> bool:
         """Return whether a later concurrent value wins over the entry's. A stale one does not, against its supplier."""
@@ -107,9 +68,3 @@ class StaleValues:
         if place not in self._absent or place == entry.place or key in self._known:
             return (place,)
         return (entry.place, place) if is_needed else (entry.place,)
-
-
-def _may_have_expired(page: Page, theirs: Marks) -> bool:
-    """Return whether the source has a new write of the key, and has neither deleted nor emptied the key."""
-    is_written = bool(theirs.known_beyond(page.mine)) and not theirs.has_overwrite(page.mine)
-    return is_written and theirs.complete_since != NO_DEADLINE

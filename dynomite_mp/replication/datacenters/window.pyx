@@ -337,7 +337,7 @@ cdef class Window:
             window.note_accumulation(self.accumulation_of(write) if source < VALUE and found <= 0 else "")
         if source >= VALUE or write[KIND] >= SENT_VALUE:
             packed = unpack(reply)[VALUE_LIFETIME] if source >= VALUE else unpack(write[EXPECTED])[WANTED_LIFETIME]
-            window.lifetime = Lifetime.unpacked(packed)
+            window.lifetime = window.lifetime.logged_as(packed, source >= VALUE)
         else:
             if found < 0:
                 window.lifetime.note_absent(now)

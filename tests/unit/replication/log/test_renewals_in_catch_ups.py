@@ -6,8 +6,9 @@ import pytest
 
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from tests.sim.log.datacenters import datacenters, settled
+from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
-from tests.unit.replication.log.test_catch_up import isolate, write
+from tests.unit.replication.log.test_catch_up import isolate, leader, write
 from tests.unit.replication.log.test_deferrals import LOG, overflow
 
 STORIES = {
@@ -76,3 +77,32 @@ def test_a_key_whose_renewal_is_in_a_log_keeps_what_the_renewal_has_found(places
 
 def test_the_source_repeats_a_logged_write_that_has_expired_there(order):
     assert run(2, ("1 overflow", "1 INCRBY k 10", "2 EXPIRE k 3000", "expiry"), order) == b"11"
+
+
+LIVES = {
+    "counter": (("INCR k", "EXPIRE k 4"), "INCR k", "INCR k", b"1"),
+    "SET": (("SET k old EX 4",), "APPEND k 2", "SET k new", b"new"),
+    "SET NX": (("SET k old EX 4",), "APPEND k 2", "SET k new NX", b"new"),
+    "APPEND": (("APPEND k old", "EXPIRE k 4"), "APPEND k 2", "APPEND k new", b"new"),
+}
+
+
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("life", LIVES.values(), ids=LIVES)
+def test_a_key_that_its_only_writer_has_created_again_replaces_the_expired_one(life, count, monkeypatch):
+    first, change, again, expected = life
+    world, writer, *others = datacenters(count, limits=LOG)
+    write(writer, *first)
+    world.run(0.5)
+    heal = partition(world, [writer.member])
+    write(writer, change)
+    world.run(2.3)
+    for machine in (writer, others[0]):
+        overflow(machine)
+    write(writer, again)
+    heal()
+    with monkeypatch.context() as patch:  # the writer copies the result of the others' catch-ups
+        patch.setattr(leader(writer).exchange.catch_up, "next_job", lambda: None)
+        world.run(1.5)
+    settled(world)
+    assert stored(writer, "k") == expected

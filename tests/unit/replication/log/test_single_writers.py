@@ -31,6 +31,10 @@ def test_a_renewal_brings_no_key_back_that_has_expired_by_a_later_deadline():
     assert problems_of(401) == []
 
 
+def test_an_older_value_does_not_replace_a_key_that_its_writer_has_emptied():
+    assert problems_of(132) == []
+
+
 @pytest.mark.parametrize("seed", [1, 13, 16, 26, 71, 238])
 def test_the_values_of_other_datacenters_end_no_wait_for_an_unreachable_writer(seed):
     assert absent_writers.problems_of(seed) == []
