@@ -1,8 +1,8 @@
 """Keeps a renewed value in a catch-up, if the key has expired at the source before the renewal arrived there.
 
-Invariant: a value that has all writes of the shard's key replaces it, unless its source has asked for a whole value. A
-source that has lost a write to an expiry always asks. The times of expiry alone cannot tell that loss from a key that
-its only writer has emptied or created again.
+Invariant: a value that has all writes of the shard's key replaces it, unless its source has merged a write of that key
+and asked for a whole value. A source that has lost a write to an expiry always asks. The times of expiry alone cannot
+tell that loss from a key that its only writer has emptied or created again.
 """
 
 from collections.abc import Callable
@@ -12,6 +12,7 @@ from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import LIFETIME_DEADLINE, NO_DEADLINE, Marks, joined
 from dynomite_mp.replication.datacenters.merger import Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
+from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.replication.datacenters.window import KeyWindow
 
 
@@ -28,7 +29,9 @@ class Renewal:
         if theirs.supplier == place and self._waits_in_vain():
             theirs.supplier = 0
         self.is_stale, seen = bool(theirs.supplier), joined(page.values.seen, theirs.contains)
-        self._may_count = not page.is_whole and bool(theirs.request or ours.unseen(seen) or window.unseen(0, seen))
+        has_merged = any(place_of(one) != page.place for one in theirs.known_beyond({}))
+        is_doubted = self.is_stale or (theirs.request and has_merged)
+        self._may_count = not page.is_whole and bool(is_doubted or ours.unseen(seen) or window.unseen(0, seen))
 
     @property
     def _lifetime(self) -> Lifetime:
@@ -70,8 +73,14 @@ class Renewal:
         if (since := self._theirs.complete_since) <= 0:
             return False
         own = self._lifetime
-        was_replaced = own.has_expired(min(since, own.packed[LIFETIME_DEADLINE] - 1))
-        return was_replaced and own.outlasts(Lifetime.of_copy(0, since), self._now_us)
+        deadline, copied = own.packed[LIFETIME_DEADLINE], Lifetime.of_copy(0, since)
+        if own.has_expired(min(since, deadline - 1)):
+            return own.outlasts(copied, self._now_us)
+        # The window may have dropped the replaced deadline. A stale source then shows that it has passed.
+        changes = (self._theirs.expired_by, *(mark.overwritten for mark in self._theirs.unseen(self._page.mine)))
+        is_renewed = self.is_stale and self._merger.has_renewed(self._key) and max(changes) <= own.changed
+        copied.note_copied_deadline(since // 1000, 0)
+        return is_renewed and since < deadline and own.outlasts(copied, self._now_us)
 
     def _was_missed(self) -> bool:
         """Return whether the source's key may be missing only because of a deadline that this side has replaced."""

@@ -125,6 +125,6 @@ def test_a_renewed_value_also_survives_if_the_other_log_has_dropped_earlier_entr
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [4, 6, 17, 21, 29])
+@pytest.mark.parametrize("seed", [4, 6, 8, 17, 21, 29, 183])
 def test_a_renewed_key_keeps_the_additions_of_its_renewer(seed):
     assert renewed_keys.problems_of(seed) == []
