@@ -9,6 +9,7 @@ with the latest of those writes is asked for its whole value:
     a write builds on a key that is missing here      WANTED, to its sender; as needed unless the entry is early
     a write is dropped, because its key has expired   WANTED, to its sender; as needed if no write is concurrent
     a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
+    a key has expired only by the sender's clock      WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
@@ -74,6 +75,7 @@ from dynomite_mp.replication.datacenters.marks import (
     covers,
     joined,
 )
+from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Sync, place_of, remote_origins
@@ -81,7 +83,7 @@ from dynomite_mp.replication.datacenters.renewals import Renewal
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
-from dynomite_mp.replication.datacenters.window import Item, KeyWindow, Window
+from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
@@ -102,13 +104,14 @@ class Arrivals:
     merged entry."""
 
     def __init__(
-        self, copy: LocalCopy, window: Window, own: int, host: Host, absent: Collection[int], supplied: int,
+        self, copy: LocalCopy, history: MergeHistory, own: int, host: Host, absent: Collection[int], supplied: int,
         clock: EntryClock, seen_by: Mapping[int, Seen], *, is_filling: bool,
     ) -> None:  # fmt: skip
-        self._absent, self._missing, self._origins = absent, copy.missing, copy.origins
+        self._absent, self._missing, self._origins, window = absent, copy.missing, copy.origins, history.window
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
         self._is_filling, self._is_copying, self._supplied, self._seen_by = is_filling, False, supplied, seen_by
-        self._merger = Merger(window, copy.datastore, copy.missing, own, host.wall_us() // 1000, host.note_conflict)
+        stored, now_ms = (copy.datastore, copy.missing), host.wall_us() // 1000
+        self._merger = Merger(window, history.lifetime_of, *stored, own, now_ms, host.note_conflict)
         self._want = self._merger.want
         self.to_send: dict[bytes, tuple[bool, int]] = {}  # whether each key is needed, and how it is wanted
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
@@ -431,14 +434,16 @@ class Arrivals:
         for key in doubtful:  # a needed value would mark the key as missing a write
             self._want(entry, key, sender, False)
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
+        present = dict(executed.present.items())
         for key, has_existed in self._merger.expected.items():
-            if self._merger.has_no_deadline(key, key in absent):
+            has_expired = key in present and self._merger.has_expired_at_sender(key, present[key])
+            if has_expired or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed and key in absent:
                 self._want(entry, key, sender, not self._merger.may_precede_creation(key), WHOLE)
-            elif has_existed is False and key in executed.present and self._merger.awaits_value(entry, key):
+            elif has_existed is False and key in present and self._merger.awaits_value(entry, key):
                 self._want(entry, key, sender, False)  # it may exist only because its deadline was lost with a field
-            elif has_existed is False and key in executed.present and not self._is_filling:
+            elif has_existed is False and key in present and not self._is_filling:
                 unasked[key] = True, WHOLE
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))

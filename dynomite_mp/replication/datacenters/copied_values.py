@@ -183,10 +183,10 @@ def _compare(
         return Verdict(True)
     is_wanted, seen = bool(theirs.request), joined(page.values.seen, theirs.contains)
     misses_result = _misses_result(theirs, window, floor, seen)
-    may_have_lost_marks = not (theirs.contains or covers(page.mine, floor))
+    may_have_lost_marks = (theirs.is_of_range or not theirs.contains) and not covers(page.mine, floor)
     is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
     is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
-    theirs.contains, theirs.request, theirs.supplier = seen, 0, 0
+    theirs.contains, theirs.request, theirs.supplier, theirs.is_of_range = seen, 0, 0, False
     if page.mode is Mode.ADDS:  # a floor may be that of other keys, and no later catch-up brings what no vector claims
         floor = {one: min(last, seen.get(one, 0)) for one, last in floor.items()}
     if not is_stale:

@@ -417,8 +417,8 @@ class Peering:
 
     def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
-        window, others = self.history.window, (self._supplier.last_read, self._entry_clock, self._seen_by)
-        return Arrivals(self._copy, window, own, self._env.host, absent, *others, is_filling=is_filling)
+        others = self._supplier.last_read, self._entry_clock, self._seen_by
+        return Arrivals(self._copy, self.history, own, self._env.host, absent, *others, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]

@@ -83,6 +83,11 @@ cdef class Lifetime:
         new.written, new.complete_since = written, max(complete_since, 0)
         return new
 
+    def incomplete_before(self, int64_t clock):
+        cdef Lifetime new = self.copy()
+        new.complete_since = max(self.complete_since, clock)
+        return new
+
     def note_copied_deadline(self, deadline_ms, int64_t changed):
         """Record the deadline of a value from a catch-up. The change that has set it is not earlier than `changed`."""
         self.changed = changed

@@ -25,6 +25,7 @@ from dynomite_mp.protocol.log.entries import (
     REPLY,
     RESERVED,
     SENT_VALUE,
+    SEQ_BITS,
     SOURCE,
     WANTED,
     WRITES,
@@ -34,6 +35,7 @@ from dynomite_mp.protocol.log.entries import (
     unpack,
 )
 from dynomite_mp.protocol.log.packing import pack
+from dynomite_mp.replication.datacenters.places import place_of
 from dynomite_mp.replication.datacenters.write_times import timed_operations
 
 FLOOR_KEY: Final = RESERVED + b"floor"
@@ -58,11 +60,6 @@ LIFETIME_AWAITED, LIFETIME_WRITTEN = 8, 9  # see sent_lifetime; release 0.3.0 ig
 def awaited_by(lifetime: Sequence[int]) -> int:
     """Return the supplier that a sent value names, or 0. See stale_values.py."""
     return lifetime[LIFETIME_AWAITED] if len(lifetime) > LIFETIME_AWAITED else 0
-
-
-def written_by(lifetime: Sequence[int], sent: int) -> int:
-    """Return the clock by which a whole value had all its writes. `sent`: when it was sent."""
-    return min(lifetime[LIFETIME_WRITTEN], sent) if len(lifetime) > LIFETIME_WRITTEN else sent
 
 
 def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
@@ -122,12 +119,14 @@ class Marks:
     NO_DEADLINE: it cannot have expired since its last overwrite or removal."""
     requested_at: int = field(default=0, compare=False)
     """With a request: the clock of its entry."""
+    is_of_range: bool = field(default=False, compare=False)
+    """In a page: `contains` has only the positions of the key's token range, and not the vector of a copied value."""
 
     @property
     def packed(self) -> bytes:
         fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
         optional = [self.gap, self.unlogged, self.expired_by if self.request else 0, self.complete_since]
-        optional.append(self.requested_at if self.request else 0)
+        optional += self.requested_at if self.request else 0, self.is_of_range
         while optional and optional[-1] in (None, 0):
             optional.pop()
         return pack((*fields, *optional))
@@ -229,6 +228,17 @@ class Marks:
         return self.value.clock if self.value and self.value.number > seen.get(self.value.origin, 0) else 0
 
 
+def marks_of_skipped(supplier: int, value: ValueMark, fields: Sequence[Any], asked_at: int) -> dict[int, Mark]:
+    """Return the marks of the skipped write that a whole value brings. `fields`: see VALUE_CONTAINS.
+
+    That write is the supplier's, also if another datacenter has answered, and it is earlier than the request. Any other
+    mark could win against a later write of the key's only writer."""
+    lifetime, seen = fields[VALUE_LIFETIME], {**fields[VALUE_CONTAINS], value.origin: value.number}
+    clock = min(lifetime[LIFETIME_WRITTEN] if len(lifetime) > LIFETIME_WRITTEN else asked_at, value.clock)
+    own = {one: last for one, last in seen.items() if place_of(one) == supplier and last >> SEQ_BITS}
+    return {one: Mark(last, clock) for one, last in own.items() if value.origin not in own or one == value.origin}
+
+
 def copied_reply(key: bytes, marks: Marks | None, lifetime: Any) -> bytes:
     """Return what an operation keeps of a value from a catch-up. Without marks, its keys have no history."""
     return pack((marks.contains if marks else {}, lifetime, key, marks.packed if marks else b""))
@@ -284,8 +294,8 @@ def note_marks(
                         own.expired_by = changed_us if lifetime[LIFETIME_DEADLINE] <= clock else 0
                     own.supplier = place if is_needed else own.supplier if own.request else 0
                 if fields and own.request and own.supplier and not awaited_by(fields[VALUE_LIFETIME]):
-                    written = written_by(fields[VALUE_LIFETIME], clock)
-                    own.add(origin, Mark(number, written))  # the value brings a skipped write, which has left no mark
+                    value = ValueMark(origin, number, clock)
+                    own.join(Marks(marks_of_skipped(own.supplier, value, fields, own.requested_at or clock)))
                 if kind == WANTED:
                     own.request, own.requested_at = number, entry.clock
                 elif fields:

@@ -20,7 +20,8 @@ from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import KEYS, WRITES, Entry, Write, entry_of
 from dynomite_mp.protocol.log.messages import REMOTE_PRESENT, REMOTE_WRITES
 from dynomite_mp.protocol.log.records import Request
-from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.marks import LIFETIME_COMPLETE, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.window import KeyWindow, Window
@@ -211,6 +212,15 @@ class MergeHistory:
             self._has_more_to_forget = window.forget(DROPPED_AT_ONCE)
 
     # ---- one entry or page
+
+    def lifetime_of(self, key: bytes) -> Lifetime | None:
+        """A key that waits for a value stays incomplete when the window drops the request. See lifetime.pyx."""
+        known = self.window.lifetime_of(key)
+        if not self._copy.missing.supplier_of(key) or (known and (known.changed or known.packed[LIFETIME_COMPLETE])):
+            return known
+        marks = self._positions.marks_of([key]).get(key, Marks())
+        since = marks.complete_since if marks.request else self._env.host.wall_us()
+        return (known or Lifetime()).incomplete_before(since)
 
     def look_up(
         self, place: int, seen: Seen, keys: Iterable[bytes], floor: Seen | None, *, is_page: bool = False,

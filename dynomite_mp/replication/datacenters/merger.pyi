@@ -3,7 +3,7 @@ from typing import Final, final
 
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Write
-from dynomite_mp.replication.datacenters.lifetime import Lifetimes
+from dynomite_mp.replication.datacenters.lifetime import Lifetime, Lifetimes
 from dynomite_mp.replication.datacenters.marks import Marks, Seen
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.window import Window
@@ -44,6 +44,7 @@ class Merger:
     def __init__(
         self,
         window: Window,
+        lifetime_of: Callable[[bytes], Lifetime | None],
         datastore: Datastore,
         missing: MissingValues,
         own: int,
@@ -71,6 +72,8 @@ class Merger:
     ) -> int:
         """Ask that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
     def has_renewed(self, key: bytes) -> bool: ...
+    def has_expired_at_sender(self, key: bytes, deadline_ms: int) -> bool:
+        """Return whether a sender whose clock is ahead has found the key missing after that deadline."""
     def may_precede_creation(self, key: bytes) -> bool:
         """Return whether the key may have been missing only because a third datacenter's entry has not arrived. Its
         value then has all writes that the shard's positions claim."""

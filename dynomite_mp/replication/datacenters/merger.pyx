@@ -60,16 +60,18 @@ cdef class Merger:
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
     cdef dict dated                 # of those, the last one that has created its key or changed its expiry
     cdef dict deadlines             # the earliest that this transaction gives each key
+    cdef dict last_deadlines        # the latest one that the sender has given each key, or has found
+    cdef dict absent_at             # the clock of the last entry that has found each key missing
     cdef dict early                 # the sender's deadline of each expected key whose first write is of an early entry
     cdef Py_ssize_t reads
 
-    def __init__(self, Window window not None, datastore, missing, own, now_ms, note_conflict):
+    def __init__(self, Window window not None, lifetime_of, datastore, missing, own, now_ms, note_conflict):
         self.window, self.datastore, self.new = window, datastore, datastore.conflicts
         self.own, self.now_ms, self.missing, self.has_missing = own, now_ms, missing, missing.has_any
         label_of = window.label if datastore.flush_rules is None else None      # a cache labels only logged writes
-        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(window.lifetime_of, window.kind, label_of)
+        self.note_conflict, self.lifetimes = note_conflict, Lifetimes(lifetime_of, window.kind, label_of)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
-        self.to_offer, self.early = set(), {}
+        self.to_offer, self.early, self.last_deadlines, self.absent_at = set(), {}, {}, {}
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -118,6 +120,8 @@ cdef class Merger:
         cdef KeyWindow window = self.window.keys.get(write[KEYS][0])
         cdef list merged = []
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
+            if entry.clock > self.now_ms * 1000:
+                self.note_clock_ahead(entry, write)
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
             self.lifetimes.merged += (entry.clock, merged)
         if self.has_missing and OVERWRITE in [one[KIND] for one in merged]:     # as MissingValues.note will
@@ -189,6 +193,22 @@ cdef class Merger:
             if self.expected[key] is None or (found is not None and found.latest):
                 return [*merged, *(self.new() if found is None else found.conflicts).deadline_checks(write)]
         return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
+
+    cdef int note_clock_ahead(self, Arrived entry, tuple write) except -1:
+        """A key can expire at a sender whose clock is ahead before it does here. The sender's value then counts."""
+        key = write[KEYS][0]
+        found_ms = entry.present.get(key, 0)
+        if key in entry.absent and self.absent_at.get(key) != entry.clock:
+            self.absent_at[key] = entry.clock
+            deadline_ms = self.last_deadlines.get(key, 0)
+            if deadline_ms > self.now_ms and self.has_expired_at_sender(key, deadline_ms):
+                self.want(entry, key, entry.place, True)
+        if write[DEADLINE] > 0 or found_ms > 0:
+            self.last_deadlines[key] = write[DEADLINE] if write[DEADLINE] > 0 else found_ms
+        return 0
+
+    def has_expired_at_sender(self, bytes key, deadline_ms):
+        return self.datastore.flush_rules is None and 0 < deadline_ms * 1000 <= self.absent_at.get(key, 0)
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
         cdef Item value = window.value

@@ -21,10 +21,11 @@ from hashlib import blake2b
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import HOME, RESET, SEQ_BITS
+from dynomite_mp.replication.datacenters.places import LOG_BITS as LOG_BITS
+from dynomite_mp.replication.datacenters.places import place_of as place_of
 from dynomite_mp.replication.log.entry_log import EntryLog
 from dynomite_mp.replication.log.shards import Shard
 
-LOG_BITS: Final = 30
 BASE_LEAST: Final = 1 << 30  # above the numbers of entries from before the first election
 MISSED_SWITCH: Final = (0, 1)  # the floor in the ballot of a replica whose keys are of an earlier generation
 SHARD_NAME: Final = re.compile(r"[0-9]+-[0-9a-f]{8}(?:\.([0-9]+))?")  # it ends with the generation, unless that is 0
@@ -122,10 +123,6 @@ def unnamed_until_us(origins: Mapping[int, int], since: int) -> int:
 def is_base(number: int) -> bool:
     """Return whether it is the number of an origin that stands for keys from before a log: their time in seconds."""
     return BASE_LEAST <= number < 1 << SEQ_BITS
-
-
-def place_of(origin: int) -> int:
-    return (origin - RESET) >> LOG_BITS
 
 
 def remote_origins(origins: Mapping[int, int]) -> dict[int, int]:

@@ -96,8 +96,10 @@ class Supplier:
         yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return
+        copied = {key for key in keys if found[key].contains}
         for owns, vector in positions.ranges():
             for key in filter(owns, keys):
+                found[key].is_of_range = key not in copied
                 found[key].contains = joined(found[key].contains, vector)
         last = copy.log.number_of(copy.log.last)
         for key in keys:

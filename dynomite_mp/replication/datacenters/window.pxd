@@ -47,6 +47,7 @@ cdef class KeyWindow:
     cdef int64_t wanted             # the number of the entry that last asked for the whole value
     cdef bint was_needed
     cdef int64_t asked              # the place of that request
+    cdef int64_t asked_at           # its clock
     cdef readonly dict skipped      # the origin and number of the latest write, if the key waits for that side's value
     cdef int64_t skipped_clock      # of that write
     cdef readonly bint has_skipped  # no rule has fitted a remote write, so the log does not have it
@@ -91,7 +92,7 @@ cdef class Window:
     cdef KeyWindow note_copied(self, Item item, reply)
     cdef KeyWindow note_own(self, Item item)
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply)
-    cdef int note_skipped_write(self, KeyWindow window, Item value, int64_t clock) except -1
+    cdef int note_skipped_write(self, KeyWindow window, Item value, fields) except -1
     cdef str label_of(self, tuple write)
     cdef KeyWindow add(self, Item item)
 

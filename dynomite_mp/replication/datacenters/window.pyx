@@ -17,7 +17,7 @@ from collections import deque
 
 from dynomite_mp.replication.datacenters.marks import (
     VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, WANTED_PLACE, Mark,
-    Marks, awaited_by, joined, writes_of_values, written_by,
+    Marks, ValueMark, awaited_by, joined, marks_of_skipped, writes_of_values,
 )
 from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.datacenters.write_times import timed_operations
@@ -441,7 +441,7 @@ cdef class Window:
             note_value(window, item)
         elif kind == WANTED:
             request = unpack(item.expected)
-            window.wanted, window.asked = item.number, request[WANTED_PLACE]
+            window.wanted, window.asked, window.asked_at = item.number, request[WANTED_PLACE], item.clock
             window.was_needed = request[WANTED_IS_NEEDED]
         return window
 
@@ -453,7 +453,7 @@ cdef class Window:
             item.is_write = False
             window, fields = self.add(item), unpack(reply)
             if window.was_needed and not awaited_by(fields[VALUE_LIFETIME]):
-                self.note_skipped_write(window, item, written_by(fields[VALUE_LIFETIME], item.clock))
+                self.note_skipped_write(window, item, fields)
             note_value(window, item)
             window.contains = fields[VALUE_CONTAINS]
             return window
@@ -467,13 +467,15 @@ cdef class Window:
             self.add(item)
         return window
 
-    cdef int note_skipped_write(self, KeyWindow window, Item value, int64_t clock) except -1:
+    cdef int note_skipped_write(self, KeyWindow window, Item value, fields) except -1:
         """Mark the write that this value has brought, as note_marks does. That write has left no item, so a concurrent
         value without it would seem to have all writes."""
         window.marks, self.has_marks = window.marks or Marks(), True
-        window.marks.add(value.origin, Mark(value.number, clock))
-        if window.marks.unlogged is not None:
-            window.marks.unlogged = joined(window.marks.unlogged, {value.origin: value.number})
+        sent = ValueMark(value.origin, value.number, value.clock)
+        for origin, mark in marks_of_skipped(window.asked, sent, fields, window.asked_at).items():
+            window.marks.add(origin, mark)
+            if window.marks.unlogged is not None:
+                window.marks.unlogged = joined(window.marks.unlogged, {origin: mark.number})
         return 0
 
     cdef str label_of(self, tuple write):

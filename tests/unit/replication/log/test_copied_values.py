@@ -3,7 +3,7 @@
 from itertools import count
 from unittest.mock import Mock
 
-from dynomite_mp.protocol.log.entries import Entry, entry_of
+from dynomite_mp.protocol.log.entries import MODIFY, Entry, entry_of
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
@@ -160,3 +160,19 @@ def test_a_copy_continues_behind_a_page_that_is_older_than_the_floor(monkeypatch
     world.run(30)
     settled(world)
     assert next(pages) > 40 and all(stored(other, f"k{number}") for number in range(1000))
+
+
+def test_no_write_is_repeated_on_a_value_whose_source_has_only_the_position_of_its_range():
+    own, source, third = (origin_of(place, 0, {}) for place in (1, 2, 3))
+    seen, mine = {own: 1, source: 9, third: 5}, {own: 1, source: 3, third: 8}
+    values = RemoteValues(0, 0, None, seen, {source: 7}, 0, {}, ())
+    page = Page(2, source, values, Mode.MERGES, mine, True, False, {}, copied={third: 8})
+    increment = Mock(clock=1, write=(MODIFY,))
+    window = Mock(wraps=KeyWindow(), marks=None, items=[increment])
+    window.unseen = lambda _, vector: [increment] if vector.get(third, 0) < 7 else []
+
+    def repeats(*, is_of_range):
+        packed = Marks(contains={third: 5}, is_of_range=is_of_range).packed
+        return judge(page, Marks.unpacked(packed), Marks(), window, own).repeats
+
+    assert (repeats(is_of_range=False), repeats(is_of_range=True)) == ([increment], ())
