@@ -228,7 +228,8 @@ class CatchUp:
             if self._round is None:
                 logged = {**self._vector_of(one, status), status.origin: UNLIMITED}
                 self._start(mode, [one], None if missing else logged)
-        if self.state is CatchingUp.WAITS and (chosen := self._chosen.unfinished(self._blocked)):
+        chosen = self._chosen.unfinished(self._blocked, self._shippers.values()) if self._blocked else ()
+        if chosen and self.state is CatchingUp.WAITS:
             self._replace_from(chosen[0].remote.datacenter, chosen, is_repeated=True)
         for one, status in sources.items():
             if self._round is None and has_expired_keys(status, origins, self._positions.origin):

@@ -46,7 +46,9 @@ class ChosenSides:
         has_table = self._copy.log.indexed_after < self._stored(source, MADE)
         return has_table and self._copy.origins.get(UNNAMED_SEQ, 0) <= self._stored(source, LAST_PAGE)
 
-    def unfinished(self, blocked: Iterable[Shipper]) -> Sequence[Shipper]:
-        """Return the chosen shards whose copy can begin again."""
+    def unfinished(self, blocked: Iterable[Shipper], shippers: Iterable[Shipper]) -> Sequence[Shipper]:
+        """Return the chosen shards whose copy can begin again. It waits for all shards of their datacenter, because a
+        copy from some of them could overflow the table, and so end the choice for the others."""
+        away = {one.remote.datacenter for one in shippers if not (one.status and one.status.supplies)}
         begun = (one for one in blocked if self._stored(one, MADE) > self._stored(one, COMPLETE))
-        return list(filter(self.still_holds, begun))
+        return [one for one in begun if one.remote.datacenter not in away and self.still_holds(one)]

@@ -202,4 +202,25 @@ def test_a_choice_ends_with_its_copy(half_copied):
     catch_up = leader(loser).exchange.catch_up
     assert loser.world.run(10, lambda: not catch_up.gives_up_writes)
     (source,) = catch_up._shippers.values()
-    assert catch_up._chosen.still_holds(source) and not catch_up._chosen.unfinished([source])
+    assert catch_up._chosen.still_holds(source) and not catch_up._chosen.unfinished([source], [source])
+
+
+def test_a_copy_begins_again_only_when_all_chosen_shards_are_back():
+    world = started(0, 1, 1, LIMITS, remote=[(1, 2)])
+    loser, chosen, other = world.machines.values()
+    heal = isolate(chosen)
+    write(chosen, *(f"SET k{number} v" for number in range(HALF_COPIED_KEYS)))
+    write(loser, *(f"SET given-up{number} v" for number in range(8)))
+    lose_all_tables(world)
+    heal()
+    assert world.run(15, lambda: len(choices_of(loser)) == 2)
+    catch_up = leader(loser).exchange.catch_up
+    with mock.patch.multiple(supplier, PAGE_KEYS_FIRST=1, PAGE_KEYS_MOST=1):
+        loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+        assert world.run(5, lambda: copied(loser) > 3)
+        other.kill()
+        assert world.run(5, lambda: not catch_up.gives_up_writes)
+        assert copied(loser) < HALF_COPIED_KEYS and not world.run(3, lambda: catch_up.gives_up_writes)
+        other.start()
+        settled(world)
+    assert copied(loser) == HALF_COPIED_KEYS
