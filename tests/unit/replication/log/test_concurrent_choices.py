@@ -219,8 +219,8 @@ def test_a_copy_begins_again_only_when_all_chosen_shards_are_back():
         loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
         assert world.run(5, lambda: copied(loser) > 3)
         other.kill()
-        assert world.run(5, lambda: not catch_up.gives_up_writes)
-        assert copied(loser) < HALF_COPIED_KEYS and not world.run(3, lambda: catch_up.gives_up_writes)
+        assert not world.run(5, lambda: catch_up._round and catch_up._round.is_repeated)
+        assert copied(loser) < HALF_COPIED_KEYS
         other.start()
         settled(world)
     assert copied(loser) == HALF_COPIED_KEYS
