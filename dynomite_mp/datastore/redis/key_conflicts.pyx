@@ -513,7 +513,7 @@ cdef tuple without_conditions(tuple expiry):
 cdef tuple as_conditional(tuple write):
     """The SET NX or HSETNX that a CREATE is the effect of."""
     name, *arguments = words_in(write[COMMAND])
-    command = request(b"HSETNX", *arguments) if name.lower() == b"hset" else request(name, *arguments, b"NX")
+    command = request(b"HSETNX", *arguments) if name.lower() == b"hset" else request(b"SET", *arguments, b"NX")
     return CREATE, write[DATABASE], write[KEYS], command, b"", write[DEADLINE]
 
 

@@ -436,8 +436,8 @@ class Arrivals:
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
         present = dict(executed.present.items())
         for key, has_existed in self._merger.expected.items():
-            has_expired = key in present and self._merger.has_expired_at_sender(key, present[key])
-            if has_expired or self._merger.has_no_deadline(key, key in absent):
+            is_outdated = key not in absent and self._merger.has_ended_at_sender(key, present.get(key))
+            if is_outdated or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed and key in absent:
                 self._want(entry, key, sender, not self._merger.may_precede_creation(key), WHOLE)

@@ -62,6 +62,7 @@ cdef class Merger:
     cdef dict deadlines             # the earliest that this transaction gives each key
     cdef dict last_deadlines        # the latest one that the sender has given each key, or has found
     cdef dict absent_at             # the clock of the last entry that has found each key missing
+    cdef set created                # the keys whose first write is a CREATE of a missing key, without a concurrent one
     cdef dict early                 # the sender's deadline of each expected key whose first write is of an early entry
     cdef Py_ssize_t reads
 
@@ -72,6 +73,7 @@ cdef class Merger:
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(lifetime_of, window.kind, label_of)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
         self.to_offer, self.early, self.last_deadlines, self.absent_at = set(), {}, {}, {}
+        self.created = set()
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -122,7 +124,10 @@ cdef class Merger:
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
             if entry.clock > self.now_ms * 1000:
                 self.note_clock_ahead(entry, write)
+            is_first = write[KIND] == CREATE and write[KEYS][0] not in self.expected
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
+            if is_first and self.expected[write[KEYS][0]] is False:
+                self.created.add(write[KEYS][0])
             self.lifetimes.merged += (entry.clock, merged)
         if self.has_missing and OVERWRITE in [one[KIND] for one in merged]:     # as MissingValues.note will
             self.missing.remove(write[KEYS])
@@ -201,14 +206,18 @@ cdef class Merger:
         if key in entry.absent and self.absent_at.get(key) != entry.clock:
             self.absent_at[key] = entry.clock
             deadline_ms = self.last_deadlines.get(key, 0)
-            if deadline_ms > self.now_ms and self.has_expired_at_sender(key, deadline_ms):
+            if deadline_ms > self.now_ms and self.has_ended_at_sender(key, deadline_ms):
                 self.want(entry, key, entry.place, True)
         if write[DEADLINE] > 0 or found_ms > 0:
             self.last_deadlines[key] = write[DEADLINE] if write[DEADLINE] > 0 else found_ms
         return 0
 
-    def has_expired_at_sender(self, bytes key, deadline_ms):
-        return self.datastore.flush_rules is None and 0 < deadline_ms * 1000 <= self.absent_at.get(key, 0)
+    def has_ended_at_sender(self, bytes key, deadline_ms):
+        """Return whether the sender has created the key again, although its former value was still here.
+        `deadline_ms`: of that value; None if no merged write has changed it, as after a SET NX."""
+        if deadline_ms is None:
+            return key in self.created and self.datastore.flush_rules is None
+        return 0 < deadline_ms * 1000 <= self.absent_at.get(key, 0) and self.datastore.flush_rules is None
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
         cdef Item value = window.value

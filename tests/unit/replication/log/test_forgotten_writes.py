@@ -56,15 +56,29 @@ def test_an_incomplete_value_stays_incomplete_when_its_log_overflows(renewal, af
 
 @pytest.mark.parametrize("count", [2, 3])
 @pytest.mark.parametrize("is_cut", [False, True], ids=["linked", "cut"])
-def test_a_key_that_has_expired_by_its_writers_clock_begins_anew_everywhere(is_cut, count):
+@pytest.mark.parametrize("first", ["SET k 5 PX 300", "SET k 5 NX PX 300"])
+@pytest.mark.parametrize("again", ["INCR k", "SET k 1 NX", "SET k 1 NX EX 900", "MSETNX k 1", "APPEND k 1"])
+def test_a_key_that_has_expired_by_its_writers_clock_begins_anew_everywhere(again, first, is_cut, count):
     world, writer, *_ = datacenters(count)
     writer.clock_offset_us += 2_000_000
     world.run(8)
     heal = partition(world, [writer.member]) if is_cut else lambda: None
-    write(writer, "SET k 5 PX 300")
+    write(writer, first)
     world.run(0.5)
-    write(writer, "INCR k")
+    write(writer, again)
     heal()
     world.run(4)
     settled(world)
     assert stored(writer, "k") == b"1"
+
+
+def test_a_hash_that_has_expired_by_its_writers_clock_takes_the_new_value_of_its_field():
+    world, writer, _ = datacenters()
+    writer.clock_offset_us += 2_000_000
+    world.run(8)
+    write(writer, "HSET k f old", "PEXPIRE k 300")
+    world.run(0.5)
+    write(writer, "HSETNX k f new")
+    world.run(4)
+    settled(world)
+    assert stored(writer, "k") == {b"f": b"new"}
