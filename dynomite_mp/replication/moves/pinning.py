@@ -9,6 +9,7 @@ and still count towards the majority. So a rack or datacenter from gossip counts
 
 import zlib
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from dynomite_mp.errors import TopologyError
 from dynomite_mp.membership.topology import Topology
@@ -16,6 +17,8 @@ from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.protocol.log.moves import Report
 from dynomite_mp.replication.log.shards import datacenter_of, has_replicas, member_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
+
+SAFE_RACKS_MOST: Final = 3  # a majority of fewer racks needs all of them
 
 
 def rings_of(layout: Layout) -> dict[str, int]:
@@ -73,7 +76,9 @@ def admitted(pinned: Nodes, me: str, new: Nodes, reports: Mapping[str, Report], 
         name = node.dc, node.rack if node.dc in datacenters else ""
         groups[name] = (*groups.get(name, ()), node)
     peers = [report for node in pinned if (report := reports.get(node.address)) and report.is_pinned]
-    for group in groups.values():
+    for (datacenter, _), group in groups.items():
+        if needs_reports and datacenter == datacenter_of(me) and not _are_racks_agreed(pinned, me, reports):
+            continue
         try:
             layout = layout_of(tuple(sorted((*pinned, *group))), 0)
         except TopologyError:  # it has a pinned node's address or tokens
@@ -86,6 +91,17 @@ def admitted(pinned: Nodes, me: str, new: Nodes, reports: Mapping[str, Report], 
         if (agrees or is_added) and not would_hide_keys(pinned, me, layout.topology(me)):
             return group
     return ()
+
+
+def _are_racks_agreed(pinned: Nodes, me: str, reports: Mapping[str, Report]) -> bool:
+    """Return whether a majority of this datacenter's racks has added all those that this node has.
+
+    The majorities before and after one added rack always overlap. Those of three racks and of five need not."""
+    local = [node for node in pinned if node.dc == datacenter_of(me)]
+    racks = {f"{node.dc}/{node.rack}" for node in local}
+    known = ((node, reports[node.address].rings if node.address in reports else {}) for node in local)
+    behind = {node.rack for node, rings in known if node.id != me and not racks <= rings.keys()}
+    return len(racks) <= SAFE_RACKS_MOST or len(racks) - len(behind) > len(racks) // 2
 
 
 def would_hide_keys(pinned: Nodes, me: str, topology: Topology) -> bool:

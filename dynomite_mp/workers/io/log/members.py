@@ -68,6 +68,21 @@ def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nod
             "correct `datacenter` and `dyn_seeds`; remove racks with dynomite-mp topology apply. If the other racks are"
             f" stopped for good, delete {data_dir / MAP_FILE} and {directory / NAME}*",
         )
+    former, listed = {rack for dc, rack in places if dc == local.dc}, {one.name for one in topology.local_dc.racks}
+    if not finds_nodes and _can_both_elect(former, listed):
+        raise TopologyError(
+            f"this node has run the log with the racks {', '.join(sorted(former))}, but its configuration has"
+            f" {', '.join(sorted(listed))}, so it could undo the other racks' writes",
+            "change the racks with dynomite-mp topology apply, or change one rack at a time and restart all nodes after"
+            f" each. If no running node still has the former seeds, delete {data_dir / MAP_FILE} and"
+            f" {directory / NAME}*",
+        )
+
+
+def _can_both_elect(former: set[str], listed: set[str]) -> bool:
+    """Return whether a majority of the former racks can do without this node, and without a majority of the listed."""
+    old, new = len(former) // 2 + 1, len(listed) // 2 + 1
+    return old < len(former) and old + new <= len(former | listed)
 
 
 def remember(topology: Topology, directory: Path) -> None:
