@@ -40,5 +40,7 @@ def test_gossip_adds_two_racks_to_three(nodes):
         node.start(wait=False)
     for node in new:
         node.wait_ready(60)
-        assert read(node, list(values)) == values
     wait_for(lambda: all(len(node.status()["replicas"]) == 5 for node in members), 30)
+    for node in new:  # the later one refuses requests until it has heard that it is added
+        wait_for(lambda node=node: isinstance(node.call("mget", *values), list), 30)
+        assert read(node, list(values)) == values
