@@ -69,7 +69,8 @@ def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nod
             f" stopped for good, delete {data_dir / MAP_FILE} and {directory / NAME}*",
         )
     former, listed = {rack for dc, rack in places if dc == local.dc}, {one.name for one in topology.local_dc.racks}
-    if not finds_nodes and _can_both_elect(former, listed):
+    # A node under another rack's name gets no votes, and its peers tell it why.
+    if not finds_nodes and local.rack in former and _can_both_elect(former, listed):
         raise TopologyError(
             f"this node has run the log with the racks {', '.join(sorted(former))}, but its configuration has"
             f" {', '.join(sorted(listed))}, so it could undo the other racks' writes",
