@@ -18,7 +18,7 @@ from dynomite_mp.protocol.log.moves import Report
 from dynomite_mp.replication.log.shards import datacenter_of, has_replicas, member_of
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, Layout, Nodes, layout_of
 
-SAFE_RACKS_MOST: Final = 3  # a majority of fewer racks needs all of them
+SAFE_RACKS_MOST: Final = 3  # a node that still has one or two racks cannot elect a leader without this one
 
 
 def rings_of(layout: Layout) -> dict[str, int]:

@@ -10,7 +10,7 @@ from tests.unit.replication.log.test_deferrals import LOG, overflow
 
 
 def deliver_late(writer, late, before, after, meanwhile=lambda: None):
-    """The key expires at `late` before it gets these writes. The writer is then cut off."""
+    """The key expires at `late` before it gets these writes. The writer is then partitioned."""
     world = writer.world
     write(writer, "RPUSH k old", "PEXPIRE k 1000")
     world.run(0.4)
