@@ -46,7 +46,7 @@ from dynomite_mp.replication.moves.last_copies import with_copies
 from dynomite_mp.replication.moves.local_steps import LocalSteps
 from dynomite_mp.replication.moves.merging import Merger
 from dynomite_mp.replication.moves.pauses import next_map, pause_obstacles, unheard
-from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of, unknown_racks
+from dynomite_mp.replication.moves.pinning import differing, outnumbering, rings_of, unknown_racks, unsafe_racks
 from dynomite_mp.replication.moves.ports import MapStore, MoveHost, OldWritesStep, Stored
 from dynomite_mp.replication.moves.ranges import union, without
 from dynomite_mp.replication.moves.restored_files import has_copied_files, note_missed_switch
@@ -121,7 +121,7 @@ class Mover:
         stored = self.store.stored
         if stored.map is not None:
             return stored.id in stored.map.voters
-        if self._contacts or self.excluding or self.omitted:
+        if self._contacts or self.excluding or self.omitted or self.unsafe_racks:
             return False
         # A node gives way to a majority, and without keys also to one node that has some.
         contradicting, peers = self.contradicting, len(self._peers_reports())
@@ -153,6 +153,12 @@ class Mover:
         if self.store.stored.pinned:
             return outnumbering(self.map.layout, self._local.dc, running) if (running := self.unlisted) else []
         return [] if self.map.version else self.unlisted or unknown_racks(self.map.layout, self._peers_reports())
+
+    @property
+    def unsafe_racks(self) -> list[str]:
+        """Without a map: the racks that its seeds add to those of its peers, if that allows two leaders."""
+        is_pinned, reports = bool(self.store.stored.pinned), {} if self.map.version else self._peers_reports()
+        return unsafe_racks(self.map.layout, self._local, reports, is_pinned=is_pinned) if reports else []
 
     @property
     def unlisted(self) -> list[str]:

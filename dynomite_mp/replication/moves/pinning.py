@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.errors import TopologyError
-from dynomite_mp.membership.topology import Topology
+from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.protocol.log.messages import RemoteStatus, Role, Status, known
 from dynomite_mp.protocol.log.moves import Report
 from dynomite_mp.replication.log.shards import datacenter_of, has_replicas, member_of
@@ -50,6 +50,29 @@ def unknown_racks(own: Layout, reports: Mapping[str, Report]) -> list[str]:
     known = {f"{node.dc}/{node.rack}" for node in own.nodes.values()} | own.shards.keys()
     listed = {name for report in reports.values() if report.is_pinned for name in report.rings if "/" in name}
     return [] if own.has_log else sorted(listed - known)
+
+
+def can_both_elect(former: set[str], listed: set[str]) -> bool:
+    """Return whether a majority of the former racks can do without one node, and without a majority of the listed."""
+    old, new = len(former) // 2 + 1, len(listed) // 2 + 1
+    return old < len(former) and old + new <= len(former | listed)
+
+
+def unsafe_racks(own: Layout, local: Node, reports: Mapping[str, Report], *, is_pinned: bool) -> list[str]:
+    """Return the racks that a node has added to those of its peers, if both sides could then elect a leader.
+
+    An empty node remembers no racks, so most of its peers with keys decide. A node with keys gives way only to a
+    majority of the former racks. `reports` are by address."""
+    near = {node.address: f"{node.dc}/{node.rack}" for node in own.nodes.values() if node.dc == local.dc}
+    listed, rack = set(near.values()), f"{local.dc}/{local.rack}"
+    known = {
+        near[address]: {name for name in report.rings if name.startswith(f"{local.dc}/")}
+        for address, report in reports.items()
+        if address in near and report.is_pinned
+    }
+    stale = [one for one in known.values() if rack in one and listed - one and can_both_elect(one, listed)]
+    is_outvoted = bool(stale) and 2 * len(stale) > len(stale[0] if is_pinned else known)
+    return sorted(listed - stale[0]) if is_outvoted else []
 
 
 def with_addresses(pinned: Nodes, topology: Topology) -> Nodes:

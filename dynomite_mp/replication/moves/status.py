@@ -94,6 +94,11 @@ def alerts_of(mover: Mover) -> list[str]:
             f"{', '.join(sorted(mover.excluding)[:3])} has keys and does not replicate them to this node's rack, so "
             "this node serves no keys; correct `datacenter` and `rack`, or add it with dynomite-mp topology apply --add"
         ]
+    if added := mover.unsafe_racks:
+        return [
+            f"`dyn_seeds` adds {', '.join(added)} to the racks of the running cluster, which could then have two "
+            "leaders, so this node serves no keys; restore `dyn_seeds`, and use dynomite-mp topology apply"
+        ]
     if omitted := mover.omitted:
         return [
             f"`dyn_seeds` lacks nodes of the running cluster ({', '.join(omitted[:3])}), so this node serves no keys; "

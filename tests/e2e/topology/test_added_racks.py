@@ -1,8 +1,11 @@
 """Racks that are added without `topology` never leave two majorities that have no node in common."""
 
+import hiredis
 import pytest
 
+from tests.e2e.log.stage import stored
 from tests.e2e.topology.test_guards import is_refused_at_start
+from tests.kit.damage import lose_disk
 from tests.kit.nodes import seed_line, wait_for
 from tests.kit.scenarios.moves import PATIENT, fill, read, started
 
@@ -44,3 +47,19 @@ def test_gossip_adds_two_racks_to_three(nodes):
     for node in new:  # the later one refuses requests until it has heard that it is added
         wait_for(lambda node=node: isinstance(node.call("mget", *values), list), 30)
         assert read(node, list(values)) == values
+
+
+def test_a_node_on_a_new_disk_gets_no_keys_while_its_seeds_allow_two_leaders(nodes):
+    first, second, last = members = started(nodes, THREE_RACKS, datastore_persistence="aof_everysec")
+    values, new = filled(members), new_racks(nodes, members)
+    last.stop()
+    lose_disk(last)
+    last.conf["dyn_seeds"] = list(map(seed_line, (first, second, *new)))
+    last.start(wait=False)
+    wait_for(lambda: "`dyn_seeds` adds dc1/r4, dc1/r5" in last.log(), 30)
+    assert first.call("SET", "later", 1) == b"OK" and read(second, ["later"])
+    assert isinstance(last.call("GET", "later"), hiredis.ReplyError) and stored(last, "EXISTS", "later") == 0
+    last.stop()
+    last.conf["dyn_seeds"] = list(map(seed_line, (first, second)))
+    last.start()
+    assert read(last, list(values)) == values

@@ -17,7 +17,7 @@ from dynomite_mp.membership.topology import Node, Topology
 from dynomite_mp.node.paths import has_run_log, log_directory
 from dynomite_mp.replication.log.checksums import sealed, unsealed
 from dynomite_mp.replication.log.shards import datacenter_of
-from dynomite_mp.replication.moves.pinning import would_hide_keys
+from dynomite_mp.replication.moves.pinning import can_both_elect, would_hide_keys
 from dynomite_mp.replication.moves.ports import Stored
 from dynomite_mp.workers.cluster_view import MAP_FILE
 from dynomite_mp.workers.io.log.files import ShardFiles
@@ -70,7 +70,7 @@ def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nod
         )
     former, listed = {rack for dc, rack in places if dc == local.dc}, {one.name for one in topology.local_dc.racks}
     # A node under another rack's name gets no votes, and its peers tell it why.
-    if not finds_nodes and local.rack in former and _can_both_elect(former, listed):
+    if not finds_nodes and local.rack in former and can_both_elect(former, listed):
         raise TopologyError(
             f"this node has run the log with the racks {', '.join(sorted(former))}, but its configuration has"
             f" {', '.join(sorted(listed))}, so it could undo the other racks' writes",
@@ -78,12 +78,6 @@ def check_racks(topology: Topology, stored: Stored, data_dir: Path, *, finds_nod
             f" each. If no running node still has the former seeds, delete {data_dir / MAP_FILE} and"
             f" {directory / NAME}*",
         )
-
-
-def _can_both_elect(former: set[str], listed: set[str]) -> bool:
-    """Return whether a majority of the former racks can do without this node, and without a majority of the listed."""
-    old, new = len(former) // 2 + 1, len(listed) // 2 + 1
-    return old < len(former) and old + new <= len(former | listed)
 
 
 def remember(topology: Topology, directory: Path) -> None:

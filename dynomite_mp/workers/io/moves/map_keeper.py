@@ -85,7 +85,9 @@ class MapKeeper:
         self._waiting_s = 0.0  # since when
         self._alerts: tuple[str, ...] = ()
         self._is_inspecting = self._has_others_keys = self._is_outvoted = False
-        self.has_lost_map = False
+        self.has_lost_map = self.has_unsafe_racks = False
+        self.on_racks: Callable[[], None] = lambda: None
+        """Called when `has_unsafe_racks` has changed."""
         self.may_claim = True  # false until the node knows that the datastore is no other node's
         self._local_key: bytes | None = None  # one that a change of the settings has hidden; None: not searched yet
         self._changed_s = time.monotonic()
@@ -184,6 +186,9 @@ class MapKeeper:
     def _admit(self) -> None:
         """Pin the racks and datacenters that gossip has found, once they agree about the tokens."""
         mover, store, now_s = self._mover, self._mover.store, time.monotonic()
+        if bool(mover.unsafe_racks) != self.has_unsafe_racks:
+            self.has_unsafe_racks = not self.has_unsafe_racks
+            self.on_racks()
         if self._views.waiting != self._waiting:
             self._waiting, self._waiting_s = self._views.waiting, now_s
         if not (self._waiting and store.stored.pinned) or store.stored.map is not None:

@@ -96,6 +96,7 @@ class WorkerMoves:
         self._has_new_datastore, self._has_topology = is_new, False
         self._wrote_before_log: bool | None = None  # None until the node has replicas
         if self._keeper is not None:
+            self._keeper.on_racks = self._suspend_log
             self._keeper.service.unlogged_keys = self._unlogged_keys
             self._keeper.service.has_checked_positions = lambda: self._is_checked
             self._keeper.service.awaits_check = lambda: self.suspension == IS_UNCHECKED and self._may_have_written
@@ -257,10 +258,11 @@ class WorkerMoves:
             await asyncio.sleep(POLL_S)
 
     def _suspend_log(self) -> None:
-        """With another hash than its keys have, a full sync or a repair would copy and delete the wrong ones."""
-        has_other_hashing = self._keeper is not None and self._keeper.has_other_hashing
+        """With another hash than its keys have, a full sync or a repair would copy and delete the wrong ones.
+        With unsafe racks, a replica that has the keys could be elected beside the leader of the former racks."""
+        is_misplaced = self._keeper is not None and (self._keeper.has_other_hashing or self._keeper.has_unsafe_racks)
         may_share = self.shares_datastore or self._check.is_pending or self._placement.is_duplicate
-        self._logs.suspend(may_share or has_other_hashing or self._placement.may_be_clone or self._awaits_map)
+        self._logs.suspend(may_share or is_misplaced or self._placement.may_be_clone or self._awaits_map)
 
     def _follow_placement(self) -> None:
         is_outvoted, self._awaits_map = bool(self._placement.objection), self._has_lost_map
