@@ -27,6 +27,7 @@ from dynomite_mp.protocol.log.messages import (
     READ,
     UNCONFIRMED,
     WRITE,
+    CatchingUp,
     RemoteStatus,
     Status,
     known,
@@ -34,7 +35,7 @@ from dynomite_mp.protocol.log.messages import (
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES
 from dynomite_mp.replication.datacenters.empty_leader import LocalKeys
 from dynomite_mp.replication.datacenters.homes import RULE, STREAMS, Homes, moves_in
-from dynomite_mp.replication.datacenters.origins import overlaps
+from dynomite_mp.replication.datacenters.origins import RemoteShard, overlaps, place_of, remote_origins
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.stream import Pending
@@ -79,6 +80,7 @@ class Forwarding:
         self._commands = env.host.commands
         self._local = local
         self._remote = [(one, env.host.keys_in(one.shard)) for one in remote if overlaps(local.shard, one.shard)]
+        self._place = RemoteShard(env.datacenter, local.shard).place
         self.homes = Homes(env, local.shard)
         self.moves: dict[int, int] = {}
         self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
@@ -256,8 +258,8 @@ class Forwarding:
             return False
         if not (has_no_data or (self._env.limits.reads_remote and pending.kind == READ)):
             return False
-        for one, owns in self._remote:
-            if one.leader and all(map(owns, keys)):
+        for one, owns in self._failover_order():
+            if all(map(owns, keys)):
                 one.enqueue(pending)
                 if pending.kind == WRITE:
                     self._drop_answered()
@@ -267,9 +269,24 @@ class Forwarding:
                 return True
         return pending.kind == READ and self._read_in_parts(pending)
 
+    def _failover_order(self) -> list[tuple[Sender, Callable[[bytes], bool]]]:
+        """Return the remote shards that have leaders. One that waits for an operator may stay without this shard's
+        writes, so it comes behind those that have more of them. The order is fixed otherwise, so that a client's
+        requests stay at one leader."""
+        led = [(one, owns) for one, owns in self._remote if one.leader]
+        heard = ((one, self._env.peers.status_of(one.leader, one.shard.name)) for one, _ in led if led[1:])
+        statuses = {one: known(RemoteStatus, status.remote) for one, status in heard if status and status.remote}
+        if all(status.catching_up != CatchingUp.WAITS for status in statuses.values()):
+            return led
+        merged = {one: self._merged_by(status) for one, status in statuses.items()}
+        return sorted(led, key=lambda pair: -merged.get(pair[0], 0))
+
+    def _merged_by(self, status: RemoteStatus) -> int:
+        return sum(last for origin, last in remote_origins(status.origins).items() if place_of(origin) == self._place)
+
     def _read_in_parts(self, pending: Pending, *first: tuple[Sender, Callable[[bytes], bool]]) -> bool:
         """Fail over a read whose keys are in several shards there. The data path splits writes in advance."""
-        led = [*first, *((one, owns) for one, owns in self._remote if one.leader)]
+        led = [*first, *self._failover_order()]
         reads: list[ReadParts] = []
         for command in pending.payload if len(pending.askers) > 1 else [pending.payload]:
             keys = self._commands.keys_of(command)

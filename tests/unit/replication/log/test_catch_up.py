@@ -434,3 +434,18 @@ def test_a_log_that_has_lost_its_terms_still_knows_that_it_has_dropped_writes(ha
     heal()
     settled(world)
     assert stored(other, "dropped") == b"v"
+
+
+def test_requests_fail_over_to_the_datacenter_that_has_their_earlier_writes():
+    world, apart, one, equal = datacenters(3, limits=Limits(log_bytes=2000, recent_bytes=500))
+    heal = isolate(apart)
+    for machine in (apart, one):
+        write(machine, *(f"SET {machine.datacenter}:{number} 1" for number in range(150)))
+    world.run(8)
+    heal()
+    world.run(8)
+    assert (stored(apart, "dc2:0"), stored(equal, "dc2:0")) == (None, b"1")
+    one.pause_store(True)
+    ask(one, "GET", "dc2:1")
+    world.run(5)
+    assert ask(one, "INCR", "dc2:0") == 2
