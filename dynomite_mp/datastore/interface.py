@@ -140,6 +140,10 @@ class Conflicts(Protocol):
         """Return checks for behind a concurrent write whose key has a deadline at its sender. In this side's order, the
         key may have lost that deadline with its last element. The executor then reports the key as doubtful."""
 
+    def clock_checks(self, write: Write, ahead_ms: int, is_new: bool) -> list[Write]:
+        """Return checks for in front of a write whose timestamp is so far ahead. `is_new`: its sender has found no key.
+        The executor reports the key as outdated if the write builds on something that has expired at the sender."""
+
     def note_emptied(self) -> None:
         """Says that the key has lost its deadline together with its last element."""
 
@@ -228,6 +232,12 @@ class PartialValues(Protocol):
 
     def read(self, fields: Mapping[bytes, Sequence[bytes]], now_ms: int) -> Job[list[Write]]:
         """Return the writes that set these fields and their keys' deadlines. A key without any needs a whole value."""
+
+    def expiring(self, hashes: Sequence[bytes]) -> Job[list[Write]]:
+        """Return a check for each hash that has fields with deadlines. Another datastore passes them to `missing`."""
+
+    def missing(self, checks: Sequence[Write]) -> Job[list[bytes]]:
+        """Return the keys of the checks for which a field is missing here."""
 
     def with_deadline(self, last: Write, deadline_ms: int) -> Write | None:
         """Replace the deadline in the last write of a whole value. Return None if it has none."""

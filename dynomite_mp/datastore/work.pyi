@@ -46,6 +46,8 @@ class Executed:
     absent: Strings
     doubtful: Sequence[bytes]
     """Not in the entry: keys for which a merged write has found an expired field, or another deadline."""
+    outdated: Sequence[bytes]
+    """Not in the entry: keys that still had a value or field which had expired at the sender of a merged write."""
 
 @final
 class Applied:

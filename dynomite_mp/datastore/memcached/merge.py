@@ -187,6 +187,9 @@ class ItemConflicts:
     def deadline_checks(self, write: Write) -> list[Write]:
         return []
 
+    def clock_checks(self, write: Write, ahead_ms: int, is_new: bool) -> list[Write]:
+        return []
+
     def note_emptied(self) -> None:
         """An item has no elements."""
 

@@ -33,6 +33,7 @@ from dynomite_mp.protocol.log.entries import (
     CANCELLED, COMMAND, DATABASE, DEADLINE, EMPTIED, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
 )
 from dynomite_mp.protocol.redis import transactions
+from dynomite_mp.datastore.redis.clock_checks import OUTLASTS, has_found_key, has_passed, with_passed_fields
 from dynomite_mp.datastore.redis.dump_trials import DumpTrials
 from dynomite_mp.datastore.redis.late_deadlines import SLOW_MS, corrected_deadlines
 from dynomite_mp.datastore.redis.field_deadlines import FieldDeadlines
@@ -69,6 +70,7 @@ cdef class RedisExecutor:
     cdef dict watched               # Watches.by_key
     cdef readonly dict attempts
     cdef dict unlogged_reads        # an ordered set
+    cdef list found_keys            # the checks that have found their keys; see clock_checks
     cdef long first_sequence        # see stream_ids; 0 once the datastore has refused its script
     cdef bint uses_names            # False once the datastore has refused EVALSHA
 
@@ -77,7 +79,7 @@ cdef class RedisExecutor:
         self.position, self.values, self.functions, self.uses_names = position, values, {}, True
         self.field_deadlines, self.trials = FieldDeadlines(connection), DumpTrials(connection)
         self.watched, self.write, self.unlogged_reads = watches.by_key, write, {}
-        self.first_sequence = position.first_sequence
+        self.first_sequence, self.found_keys = position.first_sequence, []
 
     def take_unlogged_reads(self):
         keys, self.unlogged_reads = list(self.unlogged_reads), {}
@@ -174,6 +176,8 @@ cdef class RedisExecutor:
         if self.effects.streams.generations:
             entry.has_unknown |= self.effects.streams.check_duplicates(
                 entry.executed.keys, [plan.writes for plan in plans], entry.ended_ms)
+        if self.found_keys:
+            yield from self._check_found_keys(entry)
         if entry.ended_ms - started_ms > SLOW_MS:
             yield from self._correct_deadlines(plans, entry.ended_ms - started_ms)
         if entry.has_unknown:
@@ -187,9 +191,7 @@ cdef class RedisExecutor:
         if self.effects.mislogged:
             yield from self._store_again(plans, record, clock_ms())
         if self.watched:
-            for plan in plans:
-                if plan.watch and plan.how == transactions.WATCH:
-                    yield from self.watches.note_sizes(plan.watch, plan.watched, self.field_deadlines)
+            yield from self._note_watched_sizes(plans)
         self.note_unlogged_reads(plans, entry)
         for work in works:
             take_results(work)
@@ -223,6 +225,17 @@ cdef class RedisExecutor:
         for (key, (plan, database, deadline)), reply in zip(shrunk.items(), replies):
             if reply == b":0\r\n" and deadline > clock_ms():
                 plan.writes.extend([(CANCELLED, database, (key,), b"", EMPTIED, 0)])
+
+    def _check_found_keys(self, EntryKeys entry):
+        checks, self.found_keys = self.found_keys, []
+        emptied = yield from with_passed_fields(self.connection, checks)
+        entry.executed.outdated = [*entry.executed.outdated, *emptied]
+
+    def _note_watched_sizes(self, list plans):
+        cdef Plan plan
+        for plan in plans:
+            if plan.watch and plan.how == transactions.WATCH:
+                yield from self.watches.note_sizes(plan.watch, plan.watched, self.field_deadlines)
 
     def _check_watches(self, list plans):
         cdef Plan plan
@@ -428,7 +441,7 @@ cdef class RedisExecutor:
         return 0
 
     cdef int finish_given(self, Plan plan, Strings replies, EntryKeys entry) except -1:
-        cdef list writes = plan.writes.listed(), failed = [], doubtful = [], unchanged = []
+        cdef list writes = plan.writes.listed(), failed = [], doubtful = [], outdated = [], unchanged = []
         cdef bytes command, reply
         plan.reply = OK_LINE
         if are_plain(plan.given, replies):
@@ -437,6 +450,12 @@ cdef class RedisExecutor:
         checked = {one[KEYS] for one in plan.given if one[KIND] == EXPECT and one[COMMAND]}
         for write, reply in zip([one for one in plan.given if one[COMMAND]], replies, strict=True):
             kind, database, keys, command, expected, deadline = write
+            if kind == EXPECT and expected.startswith(OUTLASTS):
+                if has_passed(write, reply):
+                    outdated += keys
+                elif has_found_key(write, reply):
+                    self.found_keys.append(write)
+                continue
             if checked and keys in checked and has_found_expired(write, reply):
                 doubtful += keys
             if kind == EXPECT and reply[0] == c'-':     # no field deadlines here; the hash's writes report other errors
@@ -458,6 +477,8 @@ cdef class RedisExecutor:
                     writes.append((REPLAY, *made[1:]) if kind == REPLAY else made)
         if doubtful:
             entry.executed.doubtful = [*entry.executed.doubtful, *doubtful]
+        if outdated:
+            entry.executed.outdated = [*entry.executed.outdated, *outdated]
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
         plan.failed, plan.writes = failed, entry.checked(as_writes(writes), REPLAY)
         if unchanged:       # the key of a renewal may have expired since the merge rules looked at the clock

@@ -13,6 +13,7 @@ from dynomite_mp.protocol.log.entries import (
     REPLAY, CHECKPOINT, remembered, reminder_of,
 )
 from dynomite_mp.datastore.interface import POPPED, REPEATED_MOST, UNFOLDED_MOST
+from dynomite_mp.datastore.redis.clock_checks import checks_before
 from dynomite_mp.datastore.redis.field_lifetimes import FieldLifetimes
 from dynomite_mp.datastore.redis.folding import folded
 from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
@@ -60,6 +61,7 @@ cdef class KeyConflicts:
     """
 
     cdef bint has_partial_ids       # XADD takes an id without its sequence number, as from Redis 7.0
+    cdef bint has_field_deadlines   # as from Redis 7.4
     cdef bint folds                 # long runs of repeated writes; a hand-over could not recognise the single ones
     cdef bint is_set                # the last overwrite has left a value
     cdef int64_t last, overwritten, expiry_set
@@ -77,8 +79,8 @@ cdef class KeyConflicts:
     cdef dict popped                # how often this side has popped each element from before the partition
     cdef dict unmatched             # how often a pop has not found each element, because it has overtaken its push
 
-    def __init__(self, bint has_partial_ids=True, bint folds=True):
-        self.folds = folds
+    def __init__(self, bint has_partial_ids=True, bint folds=True, bint has_field_deadlines=False):
+        self.folds, self.has_field_deadlines = folds, has_field_deadlines
         self.has_partial_ids, self.deadline = has_partial_ids, 0
         self.last = self.overwritten = self.expiry_set = self.deadline_set = self.born = NEVER
         self.writes, self.families, self.assigned, self.added, self.popped = [], set(), {}, {}, {}
@@ -221,6 +223,9 @@ cdef class KeyConflicts:
             return []
         question = request(b"PTTL", split_name(write[KEYS][0])[1])
         return [(EXPECT, write[DATABASE], write[KEYS], question, HAS_DEADLINE, 0)]
+
+    def clock_checks(self, tuple write, ahead_ms, is_new):
+        return checks_before(write, ahead_ms, is_new=is_new, has_fields=self.has_field_deadlines)
 
     def merge_value(self, int64_t timestamp):
         return timestamp > self.last

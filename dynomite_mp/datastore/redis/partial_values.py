@@ -8,9 +8,9 @@ from dynomite_mp.datastore.redis.elements import parsed
 from dynomite_mp.datastore.redis.field_deadlines import fields_in
 from dynomite_mp.datastore.redis.merge import name_of
 from dynomite_mp.datastore.redis.pieces import RESTORE_JOINED
-from dynomite_mp.datastore.redis.steps import split_name
+from dynomite_mp.datastore.redis.steps import about_each, split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
-from dynomite_mp.protocol.log.entries import COMMAND, DEADLINE, EXPECTED, MODIFY, Write
+from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, MODIFY, Write
 from dynomite_mp.protocol.redis.replies import elements_of, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -43,6 +43,23 @@ def differing_fields(
         elif differs:
             found[names[0]].update(FIELDS_OF[name](words_in(command)))
     return found
+
+
+def about_fields(name: bytes, fields: Sequence[bytes]) -> tuple[int, bytes]:
+    database, key = split_name(name)
+    return database, request(b"HPTTL", key, b"FIELDS", len(fields), *fields)
+
+
+def times_left(transactions: Transactions, names: Sequence[bytes]) -> Job[dict[bytes, dict[bytes, int]]]:
+    """Return the ms that are left to each field with a deadline, for the keys that are hashes."""
+    listed = zip(names, (yield from transactions.one_by_one(about_each(b"HKEYS", names), 2)), strict=True)
+    hashes = {name: fields for name, reply in listed if not is_error(reply) and (fields := parsed(reply))}
+    replies = yield from transactions.one_by_one([about_fields(*one) for one in hashes.items()], 2)
+    return {
+        name: {field: left for field, left in zip(fields, parsed(reply), strict=True) if left >= 0}
+        for (name, fields), reply in zip(hashes.items(), replies, strict=True)
+        if not is_error(reply)
+    }
 
 
 class PartialValues:
@@ -78,6 +95,15 @@ class PartialValues:
                 commands += [request(b"HPEXPIREAT", key, deadline_ms, b"FIELDS", 1, field)] * (deadline_ms > 0)
         last = request(b"PERSIST", key) if end_ms < 0 else request(b"PEXPIREAT", key, end_ms + now_ms * is_relative)
         return [*commands, last]
+
+    def expiring(self, hashes: Sequence[bytes]) -> Job[list[Write]]:
+        found = yield from times_left(self._transactions, hashes)
+        steps = ((name, about_fields(name, list(fields))) for name, fields in found.items() if fields)
+        return [(EXPECT, database, (name,), command, b"", 0) for name, (database, command) in steps]
+
+    def missing(self, checks: Sequence[Write]) -> Job[list[bytes]]:
+        replies = yield from self._transactions.one_by_one([(one[DATABASE], one[COMMAND]) for one in checks], 2)
+        return [one[KEYS][0] for one, reply in zip(checks, replies, strict=True) if b":%d\r" % MISSING in reply]
 
     def with_deadline(self, last: Write, deadline_ms: int) -> Write | None:
         words, at = words_in(last[COMMAND]), DEADLINE_AT.get(name_of(last), 0)

@@ -62,6 +62,7 @@ MSET_KEYS: Final = 2048  # a full datastore gets the command through a script, w
 PAGE_BYTES: Final = 2 << 20
 NONE_EXPIRE: Final = re.compile(rb"\ndb0:keys=\d+,expires=0\b")
 LIMITS: Final = [request(b"CONFIG", b"GET", name) for name in (b"proto-max-bulk-len", b"client-query-buffer-limit")]
+DEADLINES: Final = request(b"PEXPIRETIME", RESERVED), request(b"HPTTL", RESERVED, b"FIELDS", 1, b"f")
 LARGEST_BYTES: Final = 512 << 20
 TOO_LARGE: Final = (
     b"ERR its DUMP has %d bytes; shorten it, or raise proto-max-bulk-len and client-query-buffer-limit of all replicas"
@@ -90,7 +91,7 @@ class RedisStore:
         self.apply, self.link = self._applier.apply, self._transactions.link
         self.partial_values = PartialValues(self._transactions, self._applier.keep_applying)
         self._has_expiretime = self._creates_consumers = self._has_exact_counts = self._has_page_commands = True
-        self._is_near_limit = self._is_on_disk = self._can_evict = self._may_restore = False
+        self._is_near_limit = self._is_on_disk = self._can_evict = self._may_restore = self._has_hpttl = False
         self._largest_bytes, self.reading_bytes, self.transaction_bytes = LARGEST_BYTES, 0, 0
         self._strays: list[bytes] = []
 
@@ -144,7 +145,7 @@ class RedisStore:
         return writes
 
     def conflicts(self) -> KeyConflicts:
-        return KeyConflicts(self._has_expiretime)  # both came with Redis 7.0
+        return KeyConflicts(self._has_expiretime, True, self._has_hpttl)  # partial ids came with Redis 7.0 too
 
     def take_strays(self) -> Sequence[bytes]:
         strays, self._strays = self._strays, []
@@ -223,8 +224,9 @@ class RedisStore:
     def open(self) -> Job[bytes | None]:
         self._transactions.reset()
         sections = request(b"INFO", b"server"), request(b"INFO", b"persistence")
-        questions = request(b"PEXPIRETIME", RESERVED), *LIMITS, *sections, *TRIAL[:-1], *PAGE_TRIAL, RESTORE, TRIAL[-1]
-        expiretime, largest, buffer, server, persistence, *trial = yield Exchange(b"".join(questions), len(questions))
+        questions = *DEADLINES, *LIMITS, *sections, *TRIAL[:-1], *PAGE_TRIAL, RESTORE, TRIAL[-1]
+        replies = yield Exchange(b"".join(questions), len(questions))
+        expiretime, hpttl, largest, buffer, server, persistence, *trial = replies
         if is_error(trial.pop()):  # a refused DISCARD leaves the transaction open, and makes EXEC abort it
             yield Exchange(EXEC, 1)
         self._may_restore = not trial.pop().startswith(FORBIDDEN)
@@ -234,7 +236,7 @@ class RedisStore:
         self._transactions.may_journal = not any(map(is_error, trial[: -len(PAGE_TRIAL)]))
         self._has_page_commands = not any(reply.startswith(FORBIDDEN) for reply in trial[-len(PAGE_TRIAL) :])
         self._note_largest(largest, buffer)
-        self._has_expiretime = not is_error(expiretime)
+        self._has_expiretime, self._has_hpttl = not is_error(expiretime), not is_error(hpttl)
         self._transactions.is_redis_6 = not self._has_expiretime
         yield from self._read_policy()
         rewrites = field_rewrites.are_needed(server, persistence, is_external=self._options.is_external)

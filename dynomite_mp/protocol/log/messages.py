@@ -149,6 +149,8 @@ class RemoteStatus(NamedTuple):
     first: int | None = None
     """It sends entries only to a shard that has this position in its log. None: it supplies no catch-up."""
     catching_up: int = CatchingUp.NO
+    eviction: int = 0
+    """See replication.datacenters.page_rows."""
 
     @property
     def supplies(self) -> bool:

@@ -9,7 +9,7 @@ with the latest of those writes is asked for its whole value:
     a write builds on a key that is missing here      WANTED, to its sender; as needed unless the entry is early
     a write is dropped, because its key has expired   WANTED, to its sender; as needed if no write is concurrent
     a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
-    a key has expired only by the sender's clock      WANTED as needed, to its sender
+    a key or field has expired only at the sender     WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
@@ -434,10 +434,9 @@ class Arrivals:
         for key in doubtful:  # a needed value would mark the key as missing a write
             self._want(entry, key, sender, False)
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
-        present = dict(executed.present.items())
+        present, outdated = {key for key, _ in executed.present.items()}, set(executed.outdated)
         for key, has_existed in self._merger.expected.items():
-            is_outdated = key not in absent and self._merger.has_ended_at_sender(key, present.get(key))
-            if is_outdated or self._merger.has_no_deadline(key, key in absent):
+            if key in outdated or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)
             elif has_existed and key in absent:
                 self._want(entry, key, sender, not self._merger.may_precede_creation(key), WHOLE)

@@ -31,7 +31,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import AWAIT, CatchingUp, RemoteFetch, RemoteStatus, RemoteValues, Replies
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
-from dynomite_mp.replication.datacenters import rollbacks
+from dynomite_mp.replication.datacenters import page_rows, rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
@@ -170,8 +170,9 @@ class Peering:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
         origins |= self._received.origins
         reaches_all = all(one.status for one in self.shippers) and not self._may_miss_writes
-        sent, states = self._copy.log.number_of(self.last_sent), (self._positions.first, self.catch_up.state)
+        states = self._positions.first, self.catch_up.state, page_rows.eviction_of(self._copy)
         is_behind = self.is_behind or self.catch_up.gives_up_writes  # the copy could overflow the table, and undo more
+        sent = self._copy.log.number_of(self.last_sent)
         return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, is_behind, *states)
 
     @property
@@ -320,10 +321,8 @@ class Peering:
         is_readable = yield from self.catch_up.try_page(executor, self.history.fitting)
         if not is_readable or (page := self.catch_up.take_page()) is None:
             return None
-        if page.mode in (Mode.ADDS, Mode.RELOADS):
-            missing = set((yield from self._copy.datastore.missing([key for key, _, _ in page.values.rows])))
-            rows = [(key, writes, packed) for key, writes, packed in page.values.rows if key in missing]
-            page = page._replace(values=page.values._replace(rows=rows))
+        source = self._by_place[page.place].status
+        page, evicted = yield from page_rows.chosen(self._copy, page, source.eviction if source else 0)
         values, history, marks, forks = page.values, self.history, {}, self.catch_up.forks
         if page.has_history:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
@@ -339,6 +338,8 @@ class Peering:
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(is_filling=False)
+        if history.window.has_third:  # it may have merged a deletion that this shard's positions are about to claim
+            arrivals.to_send |= dict.fromkeys(evicted, (False, WHOLE))
         return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners)
 
     # ---- merging

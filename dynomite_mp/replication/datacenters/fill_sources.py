@@ -18,6 +18,7 @@ from dynomite_mp.replication.datacenters.copied_part import CopiedPart, floors_b
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, remote_origins, slot, sync_of
+from dynomite_mp.replication.datacenters.page_rows import eviction_of
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -113,13 +114,19 @@ class FillSources:
         """Return the sources of the most complete datacenter."""
         usable = ((share, found) for share, found in self._datacenters() if not self._obstacles(found))
         share, found = next(usable, (0, []))
+        own, is_unheard = eviction_of(self._copy), not all(one.status for one in self._shippers)
+        if needs_all and is_unheard and any(self._sources[one].eviction > own for one in found):
+            return []  # a datacenter that evicts less may be about to answer
         return found if share == 1 or not (needs_all or self.expects_keys) else []
 
     def _datacenters(self) -> list[tuple[float, list[Shipper]]]:
-        """Return the sources of each datacenter, and their share of its shards. The most complete one comes first."""
+        """Return the sources of each datacenter, and their share of its shards. The most complete one comes first.
+        Among equal ones, one that evicts comes last, because it may be missing any key."""
         names = [one.remote.datacenter for one in self._shippers]
         own = {name: [one for one in self._sources if one.remote.datacenter == name] for name in names}
-        return sorted(((len(found) / names.count(name), found) for name, found in own.items()), key=lambda one: -one[0])
+        evicts = {one.remote.datacenter: status.eviction for one, status in self._sources.items() if status.eviction}
+        shares = {name: len(found) / names.count(name) for name, found in own.items()}
+        return [(shares[name], own[name]) for name in sorted(own, key=lambda one: (-shares[one], evicts.get(one, 0)))]
 
     def _obstacles(self, sources: Collection[Shipper]) -> list[Shipper]:
         """Return the shards whose keys this one has begun to copy, and that these sources cannot stand in for."""

@@ -72,7 +72,6 @@ class Merger:
     ) -> int:
         """Ask that place for the whole value. `has_expired`: it is needed only because the key may have expired."""
     def has_renewed(self, key: bytes) -> bool: ...
-    def has_ended_at_sender(self, key: bytes, deadline_ms: int | None) -> bool: ...
     def may_precede_creation(self, key: bytes) -> bool:
         """Return whether the key may have been missing only because a third datacenter's entry has not arrived. Its
         value then has all writes that the shard's positions claim."""

@@ -60,9 +60,7 @@ cdef class Merger:
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
     cdef dict dated                 # of those, the last one that has created its key or changed its expiry
     cdef dict deadlines             # the earliest that this transaction gives each key
-    cdef dict last_deadlines        # the latest one that the sender has given each key, or has found
-    cdef dict absent_at             # the clock of the last entry that has found each key missing
-    cdef set created                # the keys whose first write is a CREATE of a missing key, without a concurrent one
+    cdef dict checked               # the last entry whose write of each key has got clock checks
     cdef dict early                 # the sender's deadline of each expected key whose first write is of an early entry
     cdef Py_ssize_t reads
 
@@ -72,8 +70,7 @@ cdef class Merger:
         label_of = window.label if datastore.flush_rules is None else None      # a cache labels only logged writes
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(lifetime_of, window.kind, label_of)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
-        self.to_offer, self.early, self.last_deadlines, self.absent_at = set(), {}, {}, {}
-        self.created = set()
+        self.to_offer, self.early, self.checked = set(), {}, {}
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -122,13 +119,10 @@ cdef class Merger:
         cdef KeyWindow window = self.window.keys.get(write[KEYS][0])
         cdef list merged = []
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
-            if entry.clock > self.now_ms * 1000:
-                self.note_clock_ahead(entry, write)
-            is_first = write[KIND] == CREATE and write[KEYS][0] not in self.expected
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
-            if is_first and self.expected[write[KEYS][0]] is False:
-                self.created.add(write[KEYS][0])
             self.lifetimes.merged += (entry.clock, merged)
+            if merged and entry.clock // 1000 > self.now_ms:
+                merged = self.clock_checks(entry, write) + merged
         if self.has_missing and OVERWRITE in [one[KIND] for one in merged]:     # as MissingValues.note will
             self.missing.remove(write[KEYS])
         if entry.is_early and write[KIND] == MODIFY and self.window.kind(write) == POPPED:
@@ -199,25 +193,12 @@ cdef class Merger:
                 return [*merged, *(self.new() if found is None else found.conflicts).deadline_checks(write)]
         return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
 
-    cdef int note_clock_ahead(self, Arrived entry, tuple write) except -1:
-        """A key can expire at a sender whose clock is ahead before it does here. The sender's value then counts."""
+    cdef list clock_checks(self, Arrived entry, tuple write):
+        """Only an entry's first write of a key has found it missing."""
         key = write[KEYS][0]
-        found_ms = entry.present.get(key, 0)
-        if key in entry.absent and self.absent_at.get(key) != entry.clock:
-            self.absent_at[key] = entry.clock
-            deadline_ms = self.last_deadlines.get(key, 0)
-            if deadline_ms > self.now_ms and self.has_ended_at_sender(key, deadline_ms):
-                self.want(entry, key, entry.place, True)
-        if write[DEADLINE] > 0 or found_ms > 0:
-            self.last_deadlines[key] = write[DEADLINE] if write[DEADLINE] > 0 else found_ms
-        return 0
-
-    def has_ended_at_sender(self, bytes key, deadline_ms):
-        """Return whether the sender has created the key again, although its former value was still here.
-        `deadline_ms`: of that value; None if no merged write has changed it, as after a SET NX."""
-        if deadline_ms is None:
-            return key in self.created and self.datastore.flush_rules is None
-        return 0 < deadline_ms * 1000 <= self.absent_at.get(key, 0) and self.datastore.flush_rules is None
+        is_new = key in entry.absent and self.checked.get(key) != entry.number
+        self.checked[key] = entry.number
+        return self.new().clock_checks(write, entry.clock // 1000 - self.now_ms, is_new)
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
         cdef Item value = window.value

@@ -93,6 +93,7 @@ class Supplier:
         keys = [] if fetch.which == Keys.EXPIRING else list(found)
         ahead_ms = env.clock_skews_us().get(scan.member, 0) // 1000 if copy.datastore.counts_by_node_clock else 0
         writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms() - ahead_ms)
+        checks = by_first_key((yield from self._field_checks(list(found))) if fetch.which == Keys.EXPIRING else ())
         yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return
@@ -109,7 +110,7 @@ class Supplier:
                 found[key].request, found[key].supplier = found[key].request or last, supplier
         unmarked, values = Marks(), by_first_key(writes).items()
         rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
-        rows += [(key, [], b"") for key in found] if fetch.which == Keys.EXPIRING else ()
+        rows += [(key, checks.get(key, []), b"") for key in found] if fetch.which == Keys.EXPIRING else ()
         seen = positions.now(fetch.place)
         floor = positions.floor(fetch.place) | {one: last for one, last in seen.items() if is_base(last)}
         moves = moves_in(copy.origins) | positions.flushes_in(copy.origins, fetch.place)
@@ -120,6 +121,12 @@ class Supplier:
         scan.page_keys = next_page_keys(scan.page_keys, writes, PAGE_KEYS_MOST, PAGE_BYTES)
         self._uncommitted.append((copy.log.last, scan.member, remote.name, page))
         self.on_commit()
+
+    def _field_checks(self, keys: Sequence[bytes]) -> Job[list[Write]]:
+        datastore = self._copy.datastore
+        if datastore.partial_values is None:
+            return []
+        return (yield from datastore.partial_values.expiring((yield from datastore.expiring(keys, -1))))
 
     def _small_page(self, scan: Scan) -> Job[tuple[Cursor | None, dict[bytes, Marks]]]:
         """List fewer keys from the same cursor until their values are small enough. The last page does not predict the

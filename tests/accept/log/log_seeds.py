@@ -14,6 +14,7 @@ from dynomite_mp.replication.log.ports import Limits
 from tests.kit.one_node import Findings
 from tests.sim.log import (
     absent_writers,
+    busy_writers,
     disasters,
     expiring_fields,
     foundings,
@@ -55,6 +56,7 @@ MUTANT_PLANS = {
 MUTANT_SEEDS, DISASTER_SEEDS = 200, 5000
 WIDE = {
     "absent_writers": absent_writers.problems_of,
+    "busy_writers": busy_writers.problems_of,
     "disasters": disasters.problems_of,
     "expiring_fields": expiring_fields.problems_of,
     "single_writers": single_writers.problems_of,

@@ -32,7 +32,7 @@ MEMBER_WRITES = (("SADD F", "SREM a", "SREM b"), ("ZADD V F", "ZINCRBY 1 F", "ZR
 KEY_WRITES = ("PEXPIREAT SOON", "PEXPIREAT SOON", "PEXPIREAT LATE", "PERSIST", "DEL", "INCR", "RPUSH V", "SET 1 NX")
 
 
-def _state(keys, name):
+def state_of(keys, name):
     value = keys.get(name)
     if isinstance(value, dict):
         value = {field: (bytes(one), deadline_of(one)) for field, one in value.items()}
@@ -109,8 +109,8 @@ class Run:
     def _check(self, name):
         for keys in (self.single.keys, *(one.store.keys for one in self.machines)):
             keys.now_ms = self._now_ms
-        states = [_state(one.store.keys, name) for one in self.machines]
-        expected = _state(self.single.keys, name) if name[:1] in b"sc" else states[0]
+        states = [state_of(one.store.keys, name) for one in self.machines]
+        expected = state_of(self.single.keys, name) if name[:1] in b"sc" else states[0]
         if any(state != expected for state in states) or (name[:1] == b"r" and b"keep" not in (states[0][0] or ())):
             self.problems.append(f"{name!r} must be {expected}: {states} after {self.sent[name]}")
 

@@ -352,6 +352,11 @@ def _hgetall(keys: Keys, key: bytes) -> bytes:
     return array([word for pair in (keys.get(key, dict) or {}).items() for word in pair])
 
 
+@command("HKEYS")
+def _hkeys(keys: Keys, key: bytes) -> bytes:
+    return array(list(keys.get(key, dict) or {}))
+
+
 @command("HLEN")
 def _hlen(keys: Keys, key: bytes) -> bytes:
     return number(len(keys.get(key, dict) or ()))

@@ -5,7 +5,7 @@ from copy import deepcopy
 import pytest
 
 from tests.kit.operations import Transaction
-from tests.sim.log import absent_writers
+from tests.sim.log import absent_writers, busy_writers
 from tests.sim.log.datacenters import datacenters, replied, settled
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
@@ -44,6 +44,12 @@ def test_the_values_of_other_datacenters_end_no_wait_for_an_unreachable_writer(s
 @pytest.mark.parametrize("seed", range(12))
 def test_keys_without_a_conflict_end_as_on_a_single_server(seed):
     assert problems_of(seed) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 1, 7, 23, 27, 99])
+def test_keys_that_are_written_throughout_end_as_on_a_server_with_their_writers_clock(seed):
+    assert busy_writers.problems_of(seed) == []
 
 
 REFILLS = {
