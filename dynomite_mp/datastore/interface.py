@@ -140,8 +140,9 @@ class Conflicts(Protocol):
         """Return checks for behind a concurrent write whose key has a deadline at its sender. In this side's order, the
         key may have lost that deadline with its last element. The executor then reports the key as doubtful."""
 
-    def clock_checks(self, write: Write, ahead_ms: int, is_new: bool) -> list[Write]:
-        """Return checks for in front of a write whose timestamp is so far ahead. `is_new`: its sender has found no key.
+    def clock_checks(self, write: Write, earlier: Write | None, ahead_ms: int, is_new: bool) -> list[Write]:
+        """Return checks for in front of a write whose timestamp is so far ahead. `is_new`: its entry has found no key.
+        `earlier` is the entry's previous write of that key.
         The executor reports the key as outdated if the write builds on something that has expired at the sender."""
 
     def note_emptied(self) -> None:

@@ -19,7 +19,7 @@ cdef class Executed:
     cdef readonly Keys keys
     cdef readonly Deadlines present
     cdef readonly Strings absent
-    cdef public object doubtful, outdated
+    cdef public object doubtful, outdated, uncreated
 
 
 @cython.final

@@ -48,6 +48,8 @@ class Executed:
     """Not in the entry: keys for which a merged write has found an expired field, or another deadline."""
     outdated: Sequence[bytes]
     """Not in the entry: keys that still had a value or field which had expired at the sender of a merged write."""
+    uncreated: Sequence[bytes]
+    """Not in the entry: keys for which a merged CREATE has had no effect."""
 
 @final
 class Applied:

@@ -25,7 +25,7 @@ cdef class Executed:
     def __cinit__(self):
         self.keys = Keys.__new__(Keys)
         self.present, self.absent = Deadlines.__new__(Deadlines), Strings.__new__(Strings)
-        self.doubtful = self.outdated = ()
+        self.doubtful = self.outdated = self.uncreated = ()
 
 
 cdef class Applied:

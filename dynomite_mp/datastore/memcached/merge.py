@@ -187,7 +187,7 @@ class ItemConflicts:
     def deadline_checks(self, write: Write) -> list[Write]:
         return []
 
-    def clock_checks(self, write: Write, ahead_ms: int, is_new: bool) -> list[Write]:
+    def clock_checks(self, write: Write, earlier: Write | None, ahead_ms: int, is_new: bool) -> list[Write]:
         return []
 
     def note_emptied(self) -> None:

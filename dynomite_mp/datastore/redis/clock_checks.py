@@ -4,8 +4,8 @@ Invariant: a merged write builds on nothing that its sender has lost to an expir
 of this clock gets checks in front of its writes. If a deadline is not later than that timestamp, the key is
 outdated, and the sender's whole value follows.
 
-    the sender has found no key                      PTTL; if the key exists, HPTTL of all its fields afterwards
-    the same, or the write may have found no field   HPTTL of the write's fields
+    the sender has found no key, or has just removed fields    PTTL; if the key exists, HPTTL of all fields afterwards
+    the same, or the write may have found no field             HPTTL of the write's fields
 """
 
 from collections.abc import Sequence
@@ -23,21 +23,27 @@ from dynomite_mp.protocol.redis.transaction_commands import words_in
 
 OUTLASTS: Final = b"outlasts "
 """Begins the expected reply of such a check. The rest says how many ms the entry's timestamp is ahead."""
-MISSING: Final = b":-2\r\n"
+MISSING, DELETED = b":-2\r\n", b":2\r\n"
 
 
-def checks_before(write: Write, ahead_ms: int, *, is_new: bool, has_fields: bool) -> list[Write]:
+def checks_before(write: Write, earlier: Write | None, ahead_ms: int, *, is_new: bool, has_fields: bool) -> list[Write]:
     """See Conflicts.clock_checks. `has_fields`: the datastore knows deadlines of hash fields."""
     kind, database, keys, command, _, _ = write
     if kind not in (MODIFY, CREATE):
         return []
     key, name = split_name(keys[0])[1], name_of(write)
+    is_new = is_new if earlier is None else has_fields and _removes_fields(earlier)
     questions = [request(b"PTTL", key)] if is_new else []
     if has_fields and name in FIELDS_OF:
         words = words_in(command)
         if is_new or kind == CREATE or _may_have_found_no_field(name, words, write[EXPECTED]):
             questions.append(about_fields(keys[0], FIELDS_OF[name](words))[1])
     return [(EXPECT, database, keys, one, b"%b%d" % (OUTLASTS, ahead_ms), 0) for one in questions]
+
+
+def _removes_fields(write: Write) -> bool:
+    name = name_of(write)
+    return name in (b"hdel", b"hgetdel") or (name in (b"hexpireat", b"hpexpireat") and DELETED in write[EXPECTED])
 
 
 def _may_have_found_no_field(name: bytes, words: Sequence[bytes], expected: bytes) -> bool:

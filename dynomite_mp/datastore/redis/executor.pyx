@@ -30,7 +30,8 @@ from dynomite_mp.protocol.log.slices cimport (
 
 from dynomite_mp.errors import Fate
 from dynomite_mp.protocol.log.entries import (
-    CANCELLED, COMMAND, DATABASE, DEADLINE, EMPTIED, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD, REPLAY,
+    CANCELLED, COMMAND, CREATE, DATABASE, DEADLINE, EMPTIED, EXPECT, KEYS, KIND, MODIFY, NEW_KEY, OVERWRITE, RELOAD,
+    REPLAY,
 )
 from dynomite_mp.protocol.redis import transactions
 from dynomite_mp.datastore.redis.clock_checks import OUTLASTS, has_found_key, has_passed, with_passed_fields
@@ -176,16 +177,17 @@ cdef class RedisExecutor:
         if self.effects.streams.generations:
             entry.has_unknown |= self.effects.streams.check_duplicates(
                 entry.executed.keys, [plan.writes for plan in plans], entry.ended_ms)
-        if self.found_keys:
-            yield from self._check_found_keys(entry)
         if entry.ended_ms - started_ms > SLOW_MS:
             yield from self._correct_deadlines(plans, entry.ended_ms - started_ms)
         if entry.has_unknown:
             yield from self._add_values(plans, clock_ms())
         if hash_writes := hash_writes_of(plans, self.field_deadlines):
-            checks = yield from self.field_deadlines.checks(hash_writes, [plan.writes for plan in plans])
+            operations = [plan.writes for plan in plans]
+            checks = yield from self.field_deadlines.checks(hash_writes, operations, entry.executed.present.items())
             [plan.writes for plan in plans if plan.writes.count].pop().extend(checks)
             self.effects.note_increments(hash_writes)
+        if self.found_keys:
+            yield from self._check_found_keys(entry)
         if shrunk := shrunk_with_deadlines(plans, entry):
             yield from self._note_emptied(shrunk, clock_ms)
         if self.effects.mislogged:
@@ -228,8 +230,9 @@ cdef class RedisExecutor:
 
     def _check_found_keys(self, EntryKeys entry):
         checks, self.found_keys = self.found_keys, []
-        emptied = yield from with_passed_fields(self.connection, checks)
-        entry.executed.outdated = [*entry.executed.outdated, *emptied]
+        if self.field_deadlines.may_be_in_use:
+            emptied = yield from with_passed_fields(self.connection, checks)
+            entry.executed.outdated = [*entry.executed.outdated, *emptied]
 
     def _note_watched_sizes(self, list plans):
         cdef Plan plan
@@ -441,7 +444,8 @@ cdef class RedisExecutor:
         return 0
 
     cdef int finish_given(self, Plan plan, Strings replies, EntryKeys entry) except -1:
-        cdef list writes = plan.writes.listed(), failed = [], doubtful = [], outdated = [], unchanged = []
+        cdef list writes = plan.writes.listed(), failed = [], doubtful = [], unchanged = []
+        cdef list outdated = [], uncreated = []
         cdef bytes command, reply
         plan.reply = OK_LINE
         if are_plain(plan.given, replies):
@@ -471,6 +475,8 @@ cdef class RedisExecutor:
                 effects = list(self.effects.of_command(database, command, reply))
                 if kind == MODIFY and not effects:
                     unchanged += keys
+                elif kind == CREATE and not effects:
+                    uncreated += keys
                 for made in effects:
                     if deadline == NEW_KEY and not made[DEADLINE]:
                         made = (*made[:5], NEW_KEY)
@@ -479,6 +485,8 @@ cdef class RedisExecutor:
             entry.executed.doubtful = [*entry.executed.doubtful, *doubtful]
         if outdated:
             entry.executed.outdated = [*entry.executed.outdated, *outdated]
+        if uncreated:
+            entry.executed.uncreated = [*entry.executed.uncreated, *uncreated]
         # To the merge rules, an overwrite would be a deletion at the time of these writes.
         plan.failed, plan.writes = failed, entry.checked(as_writes(writes), REPLAY)
         if unchanged:       # the key of a renewal may have expired since the merge rules looked at the clock

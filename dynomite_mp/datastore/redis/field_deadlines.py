@@ -40,6 +40,9 @@ CARRYING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:rename|renamenx|copy|mo
 CREATING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\nh(?:m?set|incrby)")
 EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 
+Present = Iterable[tuple[bytes, int]]
+"""The items of Entry.present."""
+
 
 class FieldDeadlines:
     def __init__(self, transactions: Transactions) -> None:
@@ -68,7 +71,9 @@ class FieldDeadlines:
         replies = yield from self._transactions.one_by_one(steps, 2)
         return {name: reply for name, reply in zip(names, replies, strict=True) if not is_error(reply)}
 
-    def checks(self, writes: Sequence[Write], operations: Iterable[Sequence[Write]]) -> Job[list[Write]]:
+    def checks(
+        self, writes: Sequence[Write], operations: Iterable[Sequence[Write]], present: Present = ()
+    ) -> Job[list[Write]]:
         """Return the checks for the end of an entry. `writes` has at least those of its writes that are CONCERNED."""
         matches = [(found, write) for write in writes if (found := CONCERNED.match(write[COMMAND]))]
         were_in_use = self._are_in_use = self._are_in_use or any(found[2] for found, _ in matches)
@@ -78,7 +83,7 @@ class FieldDeadlines:
         self.may_be_in_use = self._are_in_use or self._is_outdated
         if not (were_in_use or self._are_in_use):
             return []
-        hashes = _written_hashes(chain.from_iterable(operations))
+        hashes = _written_hashes(chain.from_iterable(operations), present)
         asked = [(name, step) for name, written in hashes.items() for step in written.questions(*split_name(name))]
         steps, rewrites = [step for _, step in asked], self._transactions.rewrites_fields
         replies = yield from self._transactions.one_by_one(with_rewrites(steps) if rewrites else steps, 2)
@@ -101,7 +106,7 @@ class WrittenHash:
     """Those that the entry gives to fields, in ms."""
     may_be_empty: bool = False
     may_miss_deadline: bool = False
-    """A follower may have deleted the key with its last field, and then created it anew."""
+    """Only one replica may have deleted the key with its last field, and then created it anew."""
 
     def questions(self, database: int, key: bytes) -> Iterator[Step]:
         if self.fields:
@@ -123,9 +128,14 @@ class WrittenHash:
             yield request(b"HPEXPIREAT", words[1], deadline, b"XX", b"FIELDS", len(names), *names)
 
 
-def _written_hashes(writes: Iterable[Write]) -> dict[bytes, WrittenHash]:
+def _written_hashes(writes: Iterable[Write], present: Present) -> dict[bytes, WrittenHash]:
     hashes: dict[bytes, WrittenHash] = defaultdict(WrittenHash)
+    dated = {name for name, deadline in present if deadline > 0}
     for _, _, names, command, _, deadline in writes:
+        if deadline > 0:
+            dated.update(names)
+        elif names and names[0] in dated and CREATING.match(command):
+            hashes[names[0]].may_be_empty = True  # a read just before may have deleted an expired last field
         if names and (written := hashes.get(names[0])):
             if CARRYING.match(command):
                 hashes[names[-1]] = deepcopy(written)

@@ -224,8 +224,8 @@ cdef class KeyConflicts:
         question = request(b"PTTL", split_name(write[KEYS][0])[1])
         return [(EXPECT, write[DATABASE], write[KEYS], question, HAS_DEADLINE, 0)]
 
-    def clock_checks(self, tuple write, ahead_ms, is_new):
-        return checks_before(write, ahead_ms, is_new=is_new, has_fields=self.has_field_deadlines)
+    def clock_checks(self, tuple write, tuple earlier, ahead_ms, is_new):
+        return checks_before(write, earlier, ahead_ms, is_new=is_new, has_fields=self.has_field_deadlines)
 
     def merge_value(self, int64_t timestamp):
         return timestamp > self.last

@@ -38,6 +38,8 @@ HAS_DEADLINE: Final = b"has a deadline"  # as the expected reply of PTTL; see Co
 KEY_QUESTION: Final = b"*2\r\n$11\r\nPEXPIRETIME\r\n"
 VALUES: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:hmget|hincrby)\r\n")
 NO_DEADLINE, NO_FIELD = -1, -2
+DIFFERENCES: Final = ((1, NO_DEADLINE), (1, NO_FIELD), (NO_DEADLINE, NO_FIELD), (NO_FIELD, 1), (NO_FIELD, NO_DEADLINE))
+"""Of a field at the sender and here; 1 stands for any deadline."""
 INCREMENT, DEADLINE_CHANGE = 1, 2  # the groups of CONCERNED
 LONG_AGO: Final = 1
 
@@ -55,7 +57,7 @@ def deadlines_in(write: Write) -> dict[bytes, int]:
 
 def is_check(write: Write, *, compares_values: bool) -> bool:
     """Return whether another datacenter runs this check. Values are comparable only without concurrent writes."""
-    is_value = compares_values and write[KIND] == EXPECT and VALUES.match(write[COMMAND])
+    is_value = compares_values and write[KIND] == EXPECT and (VALUES.match(write[COMMAND]) or _expects_none(write))
     return bool(is_value or deadlines_in(write) or _expects_deadline(write))
 
 
@@ -64,16 +66,24 @@ def _expects_deadline(write: Write) -> bool:
     return write[EXPECTED] == HAS_DEADLINE or (is_question and not write[EXPECTED].startswith(b":-"))
 
 
+def _expects_none(write: Write) -> bool:
+    return write[COMMAND].startswith(KEY_QUESTION) and write[EXPECTED] == b":%d\r\n" % NO_DEADLINE
+
+
 def has_found_expired(write: Write, reply: bytes) -> bool:
-    """Return whether the reply to a remote check or increment shows that a field or a deadline is lost here."""
+    """Return whether the reply to a remote check or increment shows that a field or a deadline is lost on one side.
+
+    The datastore deletes an expired field some time after its deadline. Until then, some commands still find it."""
+    if _expects_none(write):
+        return not reply.startswith((b":-", b"-"))
     if _expects_deadline(write):
         return reply == b":%d\r\n" % NO_DEADLINE
     if theirs := deadlines_in(write):
         ours = deadlines_in((*write[:EXPECTED], reply, write[DEADLINE]))
         # A hash may have lost its own deadline with its last field.
         # KEEPTTL can give a new value the deadline of an expired field that the datastore has not deleted yet.
-        pairs = ((min(deadline, 1), ours.get(field)) for field, deadline in theirs.items())
-        return any(pair in ((1, NO_DEADLINE), (1, NO_FIELD), (NO_DEADLINE, NO_FIELD)) for pair in pairs)
+        pairs = ((min(theirs[field], 1), min(deadline, 1)) for field, deadline in ours.items())
+        return any(pair in DIFFERENCES for pair in pairs)
     return bool(write[EXPECTED] and VALUES.match(write[COMMAND])) and reply != write[EXPECTED]
 
 

@@ -10,6 +10,7 @@ with the latest of those writes is asked for its whole value:
     a write is dropped, because its key has expired   WANTED, to its sender; as needed if no write is concurrent
     a write finds an expired field, or no deadline    WANTED, to its sender; as needed if the write had no effect
     a key or field has expired only at the sender     WANTED as needed, to its sender
+    a SET NX or HSETNX without a rival has no effect  WANTED as needed, to its sender
     a copied value may already have a write           WANTED as needed, to its sender
     a RENAME without its result (see results.py)      WANTED, to its sender; as needed if it is later and skipped
     WANTED arrives                                    SENT_VALUE: the whole value, to all datacenters
@@ -31,8 +32,7 @@ it would undo a later one, and WANTED follows.
 WANTED and SENT_VALUE are writes in the log, so a change of leader loses neither.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
@@ -60,8 +60,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import repeats
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead
-from dynomite_mp.replication.datacenters.doubted_values import has_lost_entries, has_unclaimed_copies, judge_doubted
+from dynomite_mp.replication.datacenters.doubted_values import has_lost_entries, has_unclaimed_copies
 from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value, sent_lifetime
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
@@ -71,7 +70,6 @@ from dynomite_mp.replication.datacenters.marks import (
     Marks,
     Seen,
     awaited_by,
-    copied_reply,
     covers,
     joined,
 )
@@ -79,18 +77,17 @@ from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Sync, place_of, remote_origins
-from dynomite_mp.replication.datacenters.renewals import Renewal
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.ports import Host
 
 OFFERED_BYTES: Final = 4096
 WRITES_READ_PER_PAUSE: Final = 5000
-PLAIN_REPLY: Final = copied_reply(b"", None, Lifetime().packed)  # of copied values without a history
 
 SentValue = tuple[int | None, Sequence[Write], Seen, Sequence[int]]
 """See shipper.sent_value."""
@@ -118,6 +115,7 @@ class Arrivals:
         self._stale = StaleValues(copy.missing, self._merger, absent)
         self._sender: Arrived | None = None
         self.sender_status: RemoteStatus | None = None
+        self.sender_evicts = False  # and this shard does so less; see page_rows.py
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
         self._contains: dict[bytes, Seen] = {}  # the vectors of the taken values, which the window does not have yet
@@ -157,7 +155,8 @@ class Arrivals:
         by_key, merge = self._datastore.by_key, self._merger.merge
         for whole in writes:
             if whole[KIND] == SENT_VALUE:
-                values += self._take_value(entry, whole[KEYS][0], unpack(whole[EXPECTED]))
+                key, fields = whole[KEYS][0], unpack(whole[EXPECTED])
+                values += [] if self._may_be_evicted(entry, key, fields) else self._take_value(entry, key, fields)
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
             elif has_marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
@@ -203,98 +202,6 @@ class Arrivals:
         is_marked = not is_outdated and write[KIND] in (MODIFY, CREATE) and (is_replaced or merged)
         return [*merged, (CANCELLED, write[DATABASE], write[KEYS], b"", b"", 0)] if is_marked else merged
 
-    def take_copied(
-        self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
-    ) -> list[Merged]:
-        """Merge a page of a catch-up. `owners`: see Positions."""
-        rules = self._datastore.flush_rules
-        is_whole = partial(self._datastore.discards_value, now_ms=0) if rules else None
-        page = page._replace(may_skip=not self._datastore.merges_every_write, is_whole=is_whole)
-        values, lifetimes, now, own = page.values, self._merger.lifetimes, self._now_us, place_of(self._own)
-        self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
-        self._marks.update(marks)
-        self._is_copying, plain, merged = True, list[Write](), list[Merged]()
-        for key, writes, packed in values.rows:
-            if page.mode is Mode.RELOADS:  # the request follows any deletion that the source has yet to merge
-                self._want(self._sender, key, page.place, True, WHOLE)
-                continue
-            if page.is_plain and not (packed or page.has_history):
-                plain += writes
-                self._values[key] = False
-                continue
-            window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
-            ours, theirs = self._marks.setdefault(key, Marks()), Marks.unpacked(packed)
-            is_removal = partial(repeats.is_removal, self._datastore, writes)
-            renewal = Renewal(self._merger, page, key, theirs, ours, window, own, is_removal)
-            others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
-            away = theirs.supplier if theirs.supplier in self._absent else 0
-            is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
-            is_asked = renewal.is_needed(self._missing)
-            verdict = self._judge_value(page, key, writes, theirs, window)
-            if is_asked and verdict.marks and self._answers_first(page, key, theirs, window):
-                continue
-            if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
-                continue
-            verdict = renewal.corrected(verdict)
-            if is_unordered and verdict.marks is not None:
-                verdict = verdict._replace(takes=True, sends=True, deletes=True)
-            if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
-                self._note_copied(page, key, writes, theirs, verdict)
-            if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
-                self._stale.note(key, writes)
-            elif away and (verdict.takes or is_ahead(values.seen, page.mine, away)):
-                self._stale.wait(self._sender, key, away, writes)  # this shard now claims the skipped write too
-            if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
-                self._want(self._sender, key, asked, True, WHOLE)
-            if page.sent is not None and (verdict.sends or key in page.sent):
-                page.sent.add(key)  # its first value may have replaced this one in the other datacenters
-                verdict = verdict._replace(sends=True)
-            if verdict.sends:
-                self.to_send[key] = is_asked and verdict.marks is None, WHOLE
-            self._values |= {key: False} if verdict.takes else {}
-            if verdict.marks is None:
-                plain += writes if verdict.takes else ()
-                continue
-            if verdict.sends and verdict.marks.writes:
-                self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
-            ours.contains = verdict.marks.contains
-            reply = copied_reply(key, verdict.marks, lifetimes.of(key, now).packed)
-            taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
-            merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
-        return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged
-
-    def _answers_first(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> bool:
-        """Return whether the key is skipped until the source has repeated its writes on top of this shard's value."""
-        if page.deferrals and page.deferrals.answers(key, page.place):
-            self.to_send[key] = True, WHOLE
-            return True
-        return bool(page.deferrals and page.deferrals.awaits_answer(key, page.place, theirs, window))
-
-    def _with_repeats(self, value: Sequence[Write], window: KeyWindow, verdict: Verdict) -> Sequence[Write]:
-        datastore, now_ms = self._datastore, self._merger.now_ms
-        own = repeats.folded(datastore, repeats.unexpired(datastore, window, verdict.repeats, now_ms))
-        return repeats.repeated(datastore, list(value), own, now_ms) if own else value
-
-    def _judge_value(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, window: KeyWindow) -> Verdict:
-        """If only a floor says that the source has written the key, this side's value may already be exact."""
-        is_written = bool(theirs.known_beyond(joined(page.mine, self._marks[key].contains)))
-        ours, asked = self._marks[key], self._missing.supplier_of(key)
-        may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or asked)
-        verdict = judge_doubted(page, key, theirs, ours, window, self._own, self._absent, asked, self._origins)
-        if is_written or not (verdict.repeats and may_keep):
-            return verdict
-        is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats, page.values.seen)
-        return verdict if is_exact else verdict._replace(takes=False, repeats=())
-
-    def _note_copied(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, verdict: Verdict) -> None:
-        """Give the key the lifetime of a taken value. Its deadline counts, unless a repeated write changes that."""
-        lifetimes, new = self._merger.lifetimes, verdict.lifetime(page.mine, theirs)
-        changed = lifetimes.of(key, self._now_us).changed
-        is_changed = any(one.clock == changed for one in verdict.repeats)
-        if changed and not (is_changed or page.is_whole or repeats.is_removal(self._datastore, value)):
-            new.note_copied_deadline(value[0][DEADLINE], changed)
-        lifetimes.replace(key, new, None, self._now_us)
-
     def take_page(self, entry: Arrived, writes: Sequence[Write], sync: Sync) -> list[Merged]:
         """Merge a page from a leader of release 0.3.0."""
         self._sender, taken = entry, list[Write]()
@@ -336,6 +243,14 @@ class Arrivals:
         else:
             needed, before = self.to_send.get(key, (False, OFFER))
             self.to_send[key] = needed or is_needed, max(before, form)
+
+    def _may_be_evicted(self, entry: Arrived, key: bytes, fields: SentValue) -> bool:
+        """Return whether an evicting sender says unasked that the key is missing. Its deletions arrive as writes."""
+        _, writes, _, _ = fields
+        if not (self.sender_evicts and repeats.is_removal(self._datastore, writes)):
+            return False
+        window = self._window.keys.get(key) or KeyWindow()
+        return not (self._missing.supplier_of(key) == entry.place or window.has_asked_in_vain(entry.place, UNLIMITED))
 
     def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields
@@ -435,6 +350,7 @@ class Arrivals:
             self._want(entry, key, sender, False)
         unasked = dict.fromkeys(sorted(self._merger.to_offer), (False, OFFER))
         present, outdated = {key for key, _ in executed.present.items()}, set(executed.outdated)
+        outdated.update(key for key in executed.uncreated if self._merger.expected.get(key) is not None)
         for key, has_existed in self._merger.expected.items():
             if key in outdated or self._merger.has_no_deadline(key, key in absent):
                 self._want(entry, key, sender, True)

@@ -309,9 +309,7 @@ class CatchUp:
             return stuck
         if env.now_ms <= self._busy_ms + env.limits.timeout_ms:
             return None
-        names = " and ".join(sorted({one.remote.datacenter for one in self._blocked}))
-        choices = [self.floors.choice_of(one, env.datacenter) for one in self._blocked]
-        return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)
+        return self.floors.diagnosis(self._blocked, env.datacenter, env.me)
 
     def decide(self, order: Decide) -> None:
         if not (stuck := self.diagnosis()):
@@ -322,9 +320,11 @@ class CatchUp:
         if self._is_outdated and order.leader == self._env.me:
             self._gives_up, self._preferred = True, self._env.datacenter
         elif order.leader == self._env.me and any(one.leader == order.leader for one in stuck.choices):
-            self._fills.accept_part()
+            self.floors.keep_evicted(self._blocked)
+            if self._has_begun_fill:
+                self._fills.accept_part()
             self.reconsider()
-            self._gives_up |= self._round is None
+            self._gives_up |= self._has_begun_fill and self._round is None
         for one in self._blocked if self.state is CatchingUp.WAITS else ():
             name = one.remote.datacenter
             if order.leader in one.remote.shard.members and self._is_outdated:

@@ -13,6 +13,7 @@ Invariants:
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import TypeVar
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log import messages
@@ -34,6 +35,7 @@ from dynomite_mp.protocol.log.records import Asked, Request
 from dynomite_mp.replication.datacenters import page_rows, rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
+from dynomite_mp.replication.datacenters.copied_pages import CopiedPage
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.homes import Homes
@@ -69,6 +71,7 @@ from dynomite_mp.replication.log.shards import Shard
 log = logging.getLogger("dynomite_mp.io")
 
 QUIET_ENTRIES, QUIET_BYTES = 1000, 1 << 20
+A = TypeVar("A", bound=Arrivals)
 
 
 class Peering:
@@ -321,8 +324,7 @@ class Peering:
         is_readable = yield from self.catch_up.try_page(executor, self.history.fitting)
         if not is_readable or (page := self.catch_up.take_page()) is None:
             return None
-        source = self._by_place[page.place].status
-        page, evicted = yield from page_rows.chosen(self._copy, page, source.eviction if source else 0)
+        page, writers = yield from page_rows.chosen(self._copy, page, self._by_place)
         values, history, marks, forks = page.values, self.history, {}, self.catch_up.forks
         if page.has_history:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
@@ -337,10 +339,8 @@ class Peering:
             page = page._replace(forks=forks, indexed=indexed)
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
-        arrivals = self._new_arrivals(is_filling=False)
-        if history.window.has_third:  # it may have merged a deletion that this shard's positions are about to claim
-            arrivals.to_send |= dict.fromkeys(evicted, (False, WHOLE))
-        return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners)
+        arrivals = self._new_arrivals(CopiedPage, is_filling=False)
+        return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners, writers)
 
     # ---- merging
 
@@ -414,12 +414,12 @@ class Peering:
 
     def arrivals(self, request: Request) -> Arrivals | None:
         """Return the Arrivals of a transaction from this request on, or None without writes. Needs `has_read_log`."""
-        return self._new_arrivals(is_filling=self.is_filling) if carries_writes(request) else None
+        return self._new_arrivals(Arrivals, is_filling=self.is_filling) if carries_writes(request) else None
 
-    def _new_arrivals(self, *, is_filling: bool) -> Arrivals:
+    def _new_arrivals(self, kind: type[A], *, is_filling: bool) -> A:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
         others = self._supplier.last_read, self._entry_clock, self._seen_by
-        return Arrivals(self._copy, self.history, own, self._env.host, absent, *others, is_filling=is_filling)
+        return kind(self._copy, self.history, own, self._env.host, absent, *others, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
@@ -446,7 +446,7 @@ class Peering:
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
-        arrivals.sender_status = sender.status
+        arrivals.sender_status, arrivals.sender_evicts = sender.status, page_rows.evicts_more(sender.status, self._copy)
         if (forks := self.catch_up.forks) and not self.catch_up.has_supplied(sender):
             arrivals.doubted |= yield from rollbacks.doubted_keys(self._copy, self._positions, forks, writes)
         if page is None:

@@ -18,7 +18,7 @@ from dynomite_mp.replication.datacenters.copied_part import CopiedPart, floors_b
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, remote_origins, slot, sync_of
-from dynomite_mp.replication.datacenters.page_rows import eviction_of
+from dynomite_mp.replication.datacenters.page_rows import evicts_more
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -114,9 +114,9 @@ class FillSources:
         """Return the sources of the most complete datacenter."""
         usable = ((share, found) for share, found in self._datacenters() if not self._obstacles(found))
         share, found = next(usable, (0, []))
-        own, is_unheard = eviction_of(self._copy), not all(one.status for one in self._shippers)
-        if needs_all and is_unheard and any(self._sources[one].eviction > own for one in found):
-            return []  # a datacenter that evicts less may be about to answer
+        expects_other = self._awaited or (needs_all and not all(one.status for one in self._shippers))
+        if expects_other and any(evicts_more(self._sources[one], self._copy) for one in found):
+            return []  # that one may have the evicted keys
         return found if share == 1 or not (needs_all or self.expects_keys) else []
 
     def _datacenters(self) -> list[tuple[float, list[Shipper]]]:

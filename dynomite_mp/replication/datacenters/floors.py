@@ -9,20 +9,25 @@ Invariant: a shard merges the writes below a source's floor only if that source 
 A value's marks can also have a floor that the shard has not stored, as from its source's own unfinished catch-up. If a
 later copy of all keys meets such a value, the shard skips the key, and counts that floor too.
 
+A source that evicts may be missing a key for two reasons. So only an operator lets a shard that evicts less merge the
+writes below that source's floor.
+
 A floor is orphaned if its source loses those writes before the catch-up ends. No vector may ever cover it, but the
 copied values still have the writes. So it counts until all datacenters have fetched those values. It does not count
 against a source with a lower floor, because the marks of the copied values show that they are newer.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import reduce
 
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import UNNAMED_CLOCK, UNNAMED_SEQ, Slot, is_base, place_of, slot
+from dynomite_mp.replication.datacenters.page_rows import evicts_more
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
-from dynomite_mp.replication.log.diagnosis import Choice
+from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
+from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 
@@ -33,10 +38,13 @@ class Floors:
         self._shippers = shippers
         self._reported: dict[int, tuple[object, Seen]] = {}  # by place: the leader, and the floor in its last page
         self._found: dict[int, tuple[Seen, Seen]] = {}  # by place: Deferrals.unnamed of the last catch-up
+        self._keeps_evicted: set[Shipper] = set()  # an operator has given up the deletions below their floors
 
     def note_end(self, own: Round) -> None:
         assert own.ended is not None
         self._found[own.ended.remote.place] = own.deferrals.unnamed if own.deferrals else ({}, {})
+        if not (own.logged or (own.deferrals and own.deferrals.has_any)):
+            self._keeps_evicted.discard(own.ended)
 
     def note(self, source: Shipper, floor: Seen) -> None:
         self._reported[source.remote.place] = (source.target, source.incarnation), floor
@@ -81,7 +89,32 @@ class Floors:
         returned in the marks of a third datacenter's values."""
         return reduce(joined, (floor for floor, _ in self._copied(place)), self._positions.floor(place))
 
-    def choice_of(self, source: Shipper, own_datacenter: str) -> Choice:
+    def diagnosis(self, sources: Sequence[Shipper], datacenter: str, me: str) -> Diagnosis:
+        """Say why the shard is blocked by these sources, and what an operator can choose."""
+        evicting = sorted({one.remote.datacenter for one in sources if self._is_blocked_by_eviction(one)})
+        choices = [self._choice_of(one, datacenter) for one in sources]
+        if names := " and ".join(evicting):
+            choices.append(Choice(f"the deletions that {names} has forgotten, and its evicted writes", leader=me))
+            return Diagnosis(f"{names} evicts keys, and no longer knows which keys it has deleted", (), choices)
+        names = " and ".join(sorted({one.remote.datacenter for one in sources}))
+        return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)
+
+    def keep_evicted(self, sources: Sequence[Shipper]) -> None:
+        self._keeps_evicted.update([one for one in sources if self._is_blocked_by_eviction(one)])
+
+    def _is_blocked_by_eviction(self, source: Shipper) -> bool:
+        """Return whether that source would not block the shard if it had all its keys."""
+        place, status = source.remote.place, source.status
+        if status is None or not self._may_have_evicted(source):
+            return False
+        vector = self._positions.shared(place, status.origins, place)
+        return self._can_name_writes(source, {**vector, status.origin: UNLIMITED})
+
+    def _may_have_evicted(self, source: Shipper) -> bool:
+        is_doubted = evicts_more(source.status, self._copy) and source not in self._keeps_evicted
+        return is_doubted and bool(self.missing(source))
+
+    def _choice_of(self, source: Shipper, own_datacenter: str) -> Choice:
         """Return what an operator gives up by choosing that shard. This shard's positions go on claiming a third
         datacenter's writes that the copy has undone, so that datacenter loses them too."""
         place, name = source.remote.place, source.remote.datacenter
@@ -89,7 +122,8 @@ class Floors:
         places = {place_of(one) for one, last in self.given_up(place).items() if last > theirs.get(one, 0)}
         others = {self._shippers[one].remote.datacenter for one in places & self._shippers.keys()} - {name}
         writers = " and ".join([own_datacenter, *sorted(others)])
-        return Choice(f"writes of {writers} that {name} lacks", leader=source.target.leader)
+        evicted = ", and all keys that it has evicted" * evicts_more(source.status, self._copy)
+        return Choice(f"writes of {writers} that {name} lacks{evicted}", leader=source.target.leader)
 
     def spread(self) -> dict[int, int]:
         """Return the origins that end the orphaned floors, once all datacenters have fetched the changed keys."""
@@ -101,6 +135,9 @@ class Floors:
 
     def may_merge(self, source: Shipper, vector: Seen) -> bool:
         """Return whether the shard can tell which values of a source with that vector are stale."""
+        return self._can_name_writes(source, vector) and not self._may_have_evicted(source)
+
+    def _can_name_writes(self, source: Shipper, vector: Seen) -> bool:
         place, positions = source.remote.place, self._positions
         if not covers(vector, positions.floor(place)):
             return False

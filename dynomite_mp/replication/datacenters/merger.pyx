@@ -60,7 +60,7 @@ cdef class Merger:
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
     cdef dict dated                 # of those, the last one that has created its key or changed its expiry
     cdef dict deadlines             # the earliest that this transaction gives each key
-    cdef dict checked               # the last entry whose write of each key has got clock checks
+    cdef dict checked               # each key's last write whose timestamp was ahead, behind its entry's number
     cdef dict early                 # the sender's deadline of each expected key whose first write is of an early entry
     cdef Py_ssize_t reads
 
@@ -121,7 +121,7 @@ cdef class Merger:
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
             self.lifetimes.merged += (entry.clock, merged)
-            if merged and entry.clock // 1000 > self.now_ms:
+            if merged and entry.clock // 1000 > self.now_ms and write[KIND] not in (EXPECT, CANCELLED):
                 merged = self.clock_checks(entry, write) + merged
         if self.has_missing and OVERWRITE in [one[KIND] for one in merged]:     # as MissingValues.note will
             self.missing.remove(write[KEYS])
@@ -194,11 +194,11 @@ cdef class Merger:
         return [reminder_of(write, passed)] if merged is None and passed and kind != EXPECT else merged or []
 
     cdef list clock_checks(self, Arrived entry, tuple write):
-        """Only an entry's first write of a key has found it missing."""
         key = write[KEYS][0]
-        is_new = key in entry.absent and self.checked.get(key) != entry.number
-        self.checked[key] = entry.number
-        return self.new().clock_checks(write, entry.clock // 1000 - self.now_ms, is_new)
+        number, earlier = self.checked.get(key, (0, None))
+        self.checked[key] = entry.number, write
+        earlier = earlier if number == entry.number else None
+        return self.new().clock_checks(write, earlier, entry.clock // 1000 - self.now_ms, key in entry.absent)
 
     cdef int want_if_it_may_differ(self, Arrived entry, key, KeyWindow window, Item rival, list merged) except -1:
         cdef Item value = window.value

@@ -2,19 +2,23 @@
 
     the source's keys are only added         the keys that are missing here
     a wrong clock has expired keys here      the same, and the hashes that are missing a field with a deadline
-    the source evicts, and the shard less    all, except a missing key of which the source knows no new write
+    the source evicts, and the shard less    all, except a missing key that the source has not written last
 
-Invariant: an eviction in another datacenter deletes no key that only this one has written. A source whose table has
-overflowed cannot tell an evicted key from a deleted one, so such a deletion is lost.
+Invariant: an eviction in another datacenter costs this shard only the keys that were last written there. If a third
+datacenter has written such a key last, the key waits for that one's value. A known overwrite deletes it meanwhile.
+A source without marks cannot tell an evicted key from a deleted one, so an operator decides; see floors.py.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping
 from enum import IntEnum
 
 from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Marks
+from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.replication.datacenters.repeats import is_removal
+from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
 
@@ -32,18 +36,29 @@ def eviction_of(copy: LocalCopy) -> Eviction:
     return Eviction.EARLIER if copy.ballot.may_have_evicted else Eviction.NEVER
 
 
-def chosen(copy: LocalCopy, page: Page, source: int) -> Job[tuple[Page, Sequence[bytes]]]:
-    """Return the page with those rows, and the keys that the source may have evicted. `source`: its Eviction."""
-    rows, evicted = page.values.rows, list[bytes]()
+def evicts_more(source: RemoteStatus | None, copy: LocalCopy) -> bool:
+    return source is not None and source.eviction > eviction_of(copy)
+
+
+def chosen(copy: LocalCopy, page: Page, shippers: Mapping[int, Shipper]) -> Job[tuple[Page, dict[bytes, int]]]:
+    """Return the page with those rows, and the place whose value each evicted key must wait for."""
+    rows, mine, writers = page.values.rows, page.mine, dict[bytes, int]()
     if page.mode in (Mode.ADDS, Mode.RELOADS):
         missing = yield from _missing(copy.datastore, page)
         rows = [row for row in rows if row[0] in missing]
-    elif page.mode is Mode.MERGES and source > eviction_of(copy):
-        removed = ((key, Marks.unpacked(marks)) for key, value, marks in rows if is_removal(copy.datastore, value))
-        evicted = [key for key, marks in removed if not marks.known_beyond(page.mine)]
-        skipped = set(evicted)
-        rows = [row for row in rows if row[0] not in skipped]
-    return page._replace(values=page.values._replace(rows=rows)), evicted
+    elif page.mode is Mode.MERGES and evicts_more(shippers[page.place].status, copy):
+        removed = {key: Marks.unpacked(marks) for key, value, marks in rows if is_removal(copy.datastore, value)}
+        latest = {key: _latest_writer(marks, page) for key, marks in removed.items()}
+        writers = {key: place for key, place in latest.items() if place != page.place and place in shippers}
+        kept = {key for key, place in latest.items() if place != page.place and not removed[key].has_overwrite(mine)}
+        rows = [row for row in rows if row[0] not in kept]
+    return page._replace(values=page.values._replace(rows=rows)), writers
+
+
+def _latest_writer(marks: Marks, page: Page) -> int:
+    """Return the place with the latest known write that the shard is missing, or 0."""
+    new = marks.known_beyond(page.mine)
+    return place_of(max(new, key=lambda origin: new[origin].clock)) if new else 0
 
 
 def _missing(datastore: Datastore, page: Page) -> Job[set[bytes]]:

@@ -10,16 +10,19 @@ from itertools import combinations, product
 from random import Random
 from unittest import mock
 
+from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
+from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Outcome, Transaction
 
 from .damages import replica_disks
 from .datacenters import BY_TYPE, call, datacenter_of, remote_differences, settle_all
 from .expiring_fields import state_of
-from .runs import send, started
+from .runs import SETTLE_S, send, started
 from .store_commands import Keys, deadline_of
 
 MARGIN_MS = 100  # no write comes so close to its key's deadline
+MOVING_FROM = 1000  # from this seed on, keys also change their writers during the faults
 SHORT_MS = (300, 700, 1500, 3000, 6000)
 SHAPES = ((1, 1), (1, 1), (1, 1), (1, 2), (3, 1))
 ANY_TYPE = (
@@ -43,8 +46,14 @@ class Pair:
     templates: list
     model: Keys = field(default_factory=Keys)
     is_busy: bool = False
+    written: tuple[int, int] = (0, 0)
+    """An origin and a number in it that cover the last write."""
     is_known: bool = True
     """False: a write has an unknown outcome, or has come close to a deadline."""
+
+    @property
+    def keys(self):
+        return [f"{self.prefix}{one}".encode() for one in "ab"]
 
     def is_near_deadline(self, first_ms, last_ms):
         fields = [one for value in self.model.values.values() if isinstance(value, dict) for one in value.values()]
@@ -66,6 +75,7 @@ class BusyWriters:
         self.events = [f"{[first, *remote]} {limits.log_bytes=} {delay_ms=} {ahead_ms=}"]
         self.pairs = [self._new_pair(number) for number in range(rng.choice((12, 30)) * count)]
         self._think_ms, self._paused = rng.choice((20, 60)), set()
+        self._moving_share = 0.3 if seed >= MOVING_FROM else 0
         self._forgetful = rng.choice(self.names)  # two datacenters without a table wait for an operator
 
     def _new_pair(self, number):
@@ -83,6 +93,8 @@ class BusyWriters:
     def _client(self):
         rng, pair = self.rng, self.rng.choice(self.pairs)
         self.world.at(rng.expovariate(len(self.names) / self._think_ms) * 1000, self._client)
+        if rng.random() < self._moving_share and not pair.is_busy:
+            self._move(pair, rng.choice(self.names))
         machine = rng.choice(self._machines(pair.writer))
         now_ms = machine.wall_us() // 1000
         if pair.writer in self._paused or pair.is_busy or pair.is_near_deadline(now_ms - MARGIN_MS, now_ms + MARGIN_MS):
@@ -94,7 +106,7 @@ class BusyWriters:
 
         def done(outcome, reply):
             self._note(pair.writer, b"; ".join(map(b" ".join, commands)).decode(), "->", reply)
-            pair.is_busy = False
+            pair.is_busy, pair.written = False, self._position(pair)
             has_run = outcome is Outcome.REPLY or "no such key" in repr(reply)
             pair.is_known &= has_run and machine.wall_us() // 1000 < now_ms + MARGIN_MS
             for words in commands:
@@ -102,6 +114,27 @@ class BusyWriters:
 
         pair.is_busy = True
         send(machine, Transaction(commands) if commands[1:] else commands[0], "DC_QUORUM", done)
+
+    def _leader(self, pair, name):
+        """Return the machine that leads the pair's shard in that datacenter, and its replica."""
+        shard = self.world.shards_by_datacenter[name][self.world.shard_index(pair.prefix.encode(), name)]
+        replicas = ((one, one.node and one.node.replicas.get(shard.name)) for one in self._machines(name))
+        return next(((one, own) for one, own in replicas if own and getattr(own.role, "exchange", None)), (None, None))
+
+    def _position(self, pair):
+        _, replica = self._leader(pair, pair.writer)
+        return (replica.role.exchange.origin, replica.copy.log.number_of(replica.copy.log.last)) if replica else (0, 1)
+
+    def _move(self, pair, name):
+        """Another datacenter may write the keys once it has merged their last write, and a client can read it there."""
+        (machine, replica), (origin, number) = self._leader(pair, name), pair.written
+        if replica is None or machine.clock_offset_us != self._machines(pair.writer)[0].clock_offset_us:
+            return
+        store = machine.store.keys
+        store.now_ms = pair.model.now_ms = machine.wall_us() // 1000
+        is_equal = all(state_of(store, key) == state_of(pair.model, key) for key in pair.keys)
+        if is_equal and replica.copy.origins.get(origin, 0) >= number:
+            pair.writer = name
 
     def _change_links(self, share=None):
         """Cut that share of the links, and restore the others."""
@@ -145,7 +178,22 @@ class BusyWriters:
         self.world.run(self.rng.choice((0, 0.3, 1, 2)))
         self._paused.update(self.names)
         self.world.run(1 + max(SHORT_MS) / 1000)
+        for _ in self.names:
+            if not self.world.run(SETTLE_S, self.world.is_settled):
+                self._choose_side()
         settle_all(self.world)
+
+    def _choose_side(self):
+        """Two tables may have overflowed. An operator then gives up one side, and the keys need only end equal."""
+        choices = ((one, row) for one in self.world.machines.values() for row in recovery_rows(one.node) if row.nodes)
+        machine, row = next(choices, (None, None))
+        if row is not None:
+            self._note("recover", row.nodes)
+            datacenter, _, member = row.nodes[0].partition("/")
+            chosen = next(one for one in self._machines(datacenter) if one.member.partition("@")[0] == member)
+            machine.happen(machine._life, machine.node.decide, Decide(leader=chosen.member))
+            for pair in self.pairs:
+                pair.is_known = False
 
     def run(self):
         """Return the keys that differ from the model."""
@@ -169,7 +217,7 @@ class BusyWriters:
         for pair in (one for one in self.pairs if one.is_known):
             shards = world.shards_by_datacenter[pair.writer]
             pair.model.now_ms = self._machines(pair.writer)[0].wall_us() // 1000
-            for key in (f"{pair.prefix}{one}".encode() for one in "ab"):
+            for key in pair.keys:
                 store = world.machines[next(one for one in shards if world.keys_in(one)(key)).members[0]].store.keys
                 store.now_ms = pair.model.now_ms
                 found, expected = state_of(store, key), state_of(pair.model, key)

@@ -6,7 +6,7 @@ from dynomite_mp.protocol.log.entries import RELOAD
 from dynomite_mp.protocol.log.framing import frame_of
 from dynomite_mp.protocol.log.messages import Ack, Append, Contents
 from dynomite_mp.replication.copy import Copier
-from dynomite_mp.replication.datacenters import arrivals, doubted_values
+from dynomite_mp.replication.datacenters import arrivals, copied_pages, doubted_values
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from dynomite_mp.replication.datacenters.marks import copied_reply
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
@@ -174,7 +174,7 @@ RECOVERY_MUTANTS = {
 
 def with_a_scan_as_a_snapshot():
     """A shard takes no merge history with the values, so it applies the writes of the time of the scan twice."""
-    return mock.patch.object(arrivals, "copied_reply", lambda key, _, lifetime: copied_reply(key, None, lifetime))
+    return mock.patch.object(copied_pages, "copied_reply", lambda key, _, lifetime: copied_reply(key, None, lifetime))
 
 
 def without_supply_by_a_third():

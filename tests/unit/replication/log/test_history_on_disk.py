@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from dynomite_mp.protocol.log.entries import COMMAND, EXPECTED
-from dynomite_mp.replication.datacenters.arrivals import Arrivals
+from dynomite_mp.replication.datacenters.copied_pages import CopiedPage
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.window import Window
@@ -101,14 +101,14 @@ def outage_with_counters(history_bytes):
 
 def count_copied_writes(monkeypatch):
     """Return a list that gets the number of writes of each page."""
-    take, repeated = Arrivals.take_copied, []
+    take, repeated = CopiedPage.take_copied, []
 
     def counted(arrivals, *arguments):
         merged = take(arrivals, *arguments)
         repeated.append(sum(len(writes) for writes, _, _, _ in merged))
         return merged
 
-    monkeypatch.setattr(Arrivals, "take_copied", counted)
+    monkeypatch.setattr(CopiedPage, "take_copied", counted)
     return repeated
 
 

@@ -2,8 +2,11 @@
 
 import pytest
 
+from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.workers.io.log.report import recovery_rows
+from tests.kit.operations import Transaction
 from tests.sim.log.damages import DAMAGES
-from tests.sim.log.datacenters import call, datacenters, settle_all, settled
+from tests.sim.log.datacenters import call, datacenters, replied, settle_all, settled
 from tests.sim.log.expiring_fields import state_of
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import stored
@@ -48,6 +51,23 @@ def test_a_field_that_has_expired_by_its_writers_clock_counts_nowhere(again, fir
 
 
 @pytest.mark.usefixtures("fields_expire")
+@pytest.mark.parametrize("removal", ["HDEL k x", "HPEXPIREAT k 1 FIELDS 1 x"])
+@pytest.mark.parametrize("again", ["HSET k g 1", "SET k 1 NX", "SADD k a"])
+def test_a_transaction_can_empty_a_hash_whose_other_field_has_expired_only_at_its_writer(removal, again):
+    world, writer, _ = datacenters()
+    writer.clock_offset_us += 2_000_000
+    write(writer, "HSET k x 1", "PEXPIRE k 800000")
+    world.run(3)
+    write(writer, f"HSETEX k PXAT {writer.wall_us() // 1000 + 300} FIELDS 1 f 1")
+    world.run(0.5)
+    replied(writer, Transaction([tuple(one.encode().split()) for one in (removal, again)]))
+    expected = state_of(writer.store.keys, b"k")
+    world.run(4)
+    settled(world)
+    assert state_of(writer.store.keys, b"k") == expected
+
+
+@pytest.mark.usefixtures("fields_expire")
 @pytest.mark.parametrize("count", [2, 3])
 def test_fields_that_a_wrong_clock_has_expired_return_from_another_datacenter(count):
     world, one, *_ = datacenters(count)
@@ -75,21 +95,57 @@ def with_evicted_keys(count):
     return world, writer, cache, *others
 
 
+def overflow_table(machine):
+    machine.world.run(2.2)  # until then, a leader keeps the entries that it sends in memory
+    write(machine, *(f"SET {number}{'x' * 1000} 1 PX 100" for number in range(80)))
+    machine.world.run(2.5)
+
+
 @pytest.mark.parametrize("count", [2, 3])
-def test_a_copy_of_all_keys_from_a_cache_deletes_only_what_it_is_known_to_have_deleted(count):
+@pytest.mark.parametrize("keeps", [True, False], ids=["own side", "the cache"])
+def test_an_operator_decides_about_a_cache_that_has_forgotten_its_deletions(keeps, count):
     world, writer, cache, *others = with_evicted_keys(count)
     heal = partition(world, [cache.member])
-    write(cache, *(f"SET {number}{'x' * 1000} 1 PX 100" for number in range(80)))  # these overflow its table
-    world.run(2.5)
-    write(cache, f"DEL {KEYS[0]}")
+    overflow_table(cache)
+    write(cache, f"DEL {KEYS[0]}", "SET new 1")
     heal()
+    world.run(10)
+    assert [stored(writer, key) for key in KEYS] == [b"v"] * len(KEYS)
+    theirs, own = recovery_rows(writer.node)
+    assert own.reason == "dc2 evicts keys, and no longer knows which keys it has deleted"
+    assert theirs.gives_up.endswith("and all keys that it has evicted") and own.nodes == ("dc1/r0/0",)
+    for one in (writer, *others):
+        one.happen(one._life, one.node.decide, Decide(leader=(one if keeps else cache).member))
     world.run(3)
     settle_all(world)
     for one in (writer, *others):
-        assert [stored(one, key) for key in KEYS] == [None] + [b"v"] * len(KEYS[1:])
+        assert [stored(one, key) for key in ("new", *KEYS)] == [b"1", None] + [b"v" if keeps else None] * len(KEYS[1:])
 
 
-def test_an_empty_datacenter_is_filled_from_one_that_does_not_evict():
+@pytest.mark.parametrize(("command", "value"), [("SET", b"w"), ("APPEND", b"vw")])
+def test_a_key_that_its_source_has_evicted_comes_from_its_writer(command, value):
+    world, writer, cache, late = datacenters(3)
+    cache.store.evicts = True
+    write(writer, *(f"SET {key} v" for key in KEYS))
+    world.run(3)
+    heal = partition(world, [late.member])
+    write(writer, *(f"{command} {key} w" for key in KEYS), f"DEL {KEYS[0]}", "SET new 1")
+    world.run(0.5)
+    for key in ("new", *KEYS[2:]):
+        cache.store.evict(key.encode())
+    writer.kill()
+    heal()
+    world.run(6)
+    assert [stored(late, key) for key in KEYS[:3]] == [None, value, None if command == "SET" else b"v"]
+    writer.start()
+    world.run(3)
+    settle_all(world)
+    for one in (writer, late):
+        assert [stored(one, key) for key in ("new", *KEYS)] == [b"1", None] + [value] * len(KEYS[1:])
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+def test_an_empty_datacenter_is_filled_from_one_that_does_not_evict(is_away):
     world, cache, writer, new = datacenters(3)
     cache.store.evicts = True
     write(writer, *(f"SET {key} v" for key in KEYS))
@@ -98,7 +154,10 @@ def test_an_empty_datacenter_is_filled_from_one_that_does_not_evict():
         cache.store.evict(key.encode())
     new.kill()
     DAMAGES["new_disk"](world, new)
+    heal = partition(world, [writer.member]) if is_away else lambda: None
     new.start()
+    world.run(6)
+    heal()
     world.run(3)
     settle_all(world)
     assert [stored(new, key) for key in KEYS] == [b"v"] * len(KEYS)

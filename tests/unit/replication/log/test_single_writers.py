@@ -47,7 +47,7 @@ def test_keys_without_a_conflict_end_as_on_a_single_server(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, 7, 23, 27, 99])
+@pytest.mark.parametrize("seed", [0, 23, 27, 99, 1001, 1026])
 def test_keys_that_are_written_throughout_end_as_on_a_server_with_their_writers_clock(seed):
     assert busy_writers.problems_of(seed) == []
 

@@ -1,0 +1,133 @@
+"""How a leader merges a page of a catch-up. copied_values.py has the rules for each value."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from dynomite_mp.protocol.log.entries import (
+    DEADLINE,
+    FROM_REMOTE_VALUE,
+    Write,
+)
+from dynomite_mp.replication.datacenters import repeats
+from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead
+from dynomite_mp.replication.datacenters.doubted_values import judge_doubted
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.marks import (
+    Marks,
+    copied_reply,
+    joined,
+)
+from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived
+from dynomite_mp.replication.datacenters.origins import place_of
+from dynomite_mp.replication.datacenters.renewals import Renewal
+from dynomite_mp.replication.datacenters.window import KeyWindow
+
+PLAIN_REPLY: Final = copied_reply(b"", None, Lifetime().packed)  # of copied values without a history
+
+
+class CopiedPage(Arrivals):
+    """The page that one transaction merges. Its requests and whole values follow as after any entry."""
+
+    def take_copied(
+        self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]],
+        writers: Mapping[bytes, int],
+    ) -> list[Merged]:  # fmt: skip
+        """Merge the page. `owners`: see Positions. `writers`: see page_rows.chosen."""
+        merged = self._take_rows(page, marks, owners)
+        assert self._sender is not None
+        for key, place in writers.items():
+            self._stale.wait(self._sender, key, place, ())
+        return merged
+
+    def _take_rows(
+        self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]]
+    ) -> list[Merged]:
+        rules = self._datastore.flush_rules
+        is_whole = partial(self._datastore.discards_value, now_ms=0) if rules else None
+        page = page._replace(may_skip=not self._datastore.merges_every_write, is_whole=is_whole)
+        values, lifetimes, now, own = page.values, self._merger.lifetimes, self._now_us, place_of(self._own)
+        self._sender = Arrived(page.origin, values.seen[page.origin], values.clock, values.seen, {}, (), False)
+        self._marks.update(marks)
+        self._is_copying, plain, merged = True, list[Write](), list[Merged]()
+        for key, writes, packed in values.rows:
+            if page.mode is Mode.RELOADS:  # the request follows any deletion that the source has yet to merge
+                self._want(self._sender, key, page.place, True, WHOLE)
+                continue
+            if page.is_plain and not (packed or page.has_history):
+                plain += writes
+                self._values[key] = False
+                continue
+            window = (page.has_history and self._window.keys.get(key)) or KeyWindow()
+            ours, theirs = self._marks.setdefault(key, Marks()), Marks.unpacked(packed)
+            is_removal = partial(repeats.is_removal, self._datastore, writes)
+            renewal = Renewal(self._merger, page, key, theirs, ours, window, own, is_removal)
+            others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
+            away = theirs.supplier if theirs.supplier in self._absent else 0
+            is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
+            is_asked = renewal.is_needed(self._missing)
+            verdict = self._judge_value(page, key, writes, theirs, window)
+            if is_asked and verdict.marks and self._answers_first(page, key, theirs, window):
+                continue
+            if verdict.may_wait and page.deferrals and page.deferrals.defers(key, theirs, ours, window):
+                continue
+            verdict = renewal.corrected(verdict)
+            if is_unordered and verdict.marks is not None:
+                verdict = verdict._replace(takes=True, sends=True, deletes=True)
+            if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
+                self._note_copied(page, key, writes, theirs, verdict)
+            if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
+                self._stale.note(key, writes)
+            elif away and (verdict.takes or is_ahead(values.seen, page.mine, away)):
+                self._stale.wait(self._sender, key, away, writes)  # this shard now claims the skipped write too
+            if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
+                self._want(self._sender, key, asked, True, WHOLE)
+            if page.sent is not None and (verdict.sends or key in page.sent):
+                page.sent.add(key)  # its first value may have replaced this one in the other datacenters
+                verdict = verdict._replace(sends=True)
+            if verdict.sends:
+                self.to_send[key] = is_asked and verdict.marks is None, WHOLE
+            self._values |= {key: False} if verdict.takes else {}
+            if verdict.marks is None:
+                plain += writes if verdict.takes else ()
+                continue
+            if verdict.sends and verdict.marks.writes:
+                self._host.note_conflict(key, "value", "merged" if verdict.repeats else "the later value wins")
+            ours.contains = verdict.marks.contains
+            reply = copied_reply(key, verdict.marks, lifetimes.of(key, now).packed)
+            taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
+            merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
+        return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _answers_first(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> bool:
+        """Return whether the key is skipped until the source has repeated its writes on top of this shard's value."""
+        if page.deferrals and page.deferrals.answers(key, page.place):
+            self.to_send[key] = True, WHOLE
+            return True
+        return bool(page.deferrals and page.deferrals.awaits_answer(key, page.place, theirs, window))
+
+    def _with_repeats(self, value: Sequence[Write], window: KeyWindow, verdict: Verdict) -> Sequence[Write]:
+        datastore, now_ms = self._datastore, self._merger.now_ms
+        own = repeats.folded(datastore, repeats.unexpired(datastore, window, verdict.repeats, now_ms))
+        return repeats.repeated(datastore, list(value), own, now_ms) if own else value
+
+    def _judge_value(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, window: KeyWindow) -> Verdict:
+        """If only a floor says that the source has written the key, this side's value may already be exact."""
+        is_written = bool(theirs.known_beyond(joined(page.mine, self._marks[key].contains)))
+        ours, asked = self._marks[key], self._missing.supplier_of(key)
+        may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or asked)
+        verdict = judge_doubted(page, key, theirs, ours, window, self._own, self._absent, asked, self._origins)
+        if is_written or not (verdict.repeats and may_keep):
+            return verdict
+        is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats, page.values.seen)
+        return verdict if is_exact else verdict._replace(takes=False, repeats=())
+
+    def _note_copied(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, verdict: Verdict) -> None:
+        """Give the key the lifetime of a taken value. Its deadline counts, unless a repeated write changes that."""
+        lifetimes, new = self._merger.lifetimes, verdict.lifetime(page.mine, theirs)
+        changed = lifetimes.of(key, self._now_us).changed
+        is_changed = any(one.clock == changed for one in verdict.repeats)
+        if changed and not (is_changed or page.is_whole or repeats.is_removal(self._datastore, value)):
+            new.note_copied_deadline(value[0][DEADLINE], changed)
+        lifetimes.replace(key, new, None, self._now_us)
