@@ -573,6 +573,8 @@ cdef list hash_writes_of(list plans, field_deadlines):
                     or is_named(name, b"hdel"))
                 if wants_all:
                     found.append(tuple_of(&write))
+            elif write.kind == KIND_MODIFY and is_named(name, b"set") and field_deadlines.may_be_in_use:
+                found.append(tuple_of(&write))
     return found
 
 

@@ -27,7 +27,7 @@ from dynomite_mp.datastore.redis.existing_databases import Step
 from dynomite_mp.datastore.redis.field_rewrites import with_rewrites
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
-from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, Write
+from dynomite_mp.protocol.log.entries import COMMAND, EXPECT, OVERWRITE, Write
 from dynomite_mp.protocol.redis.replies import elements_of, is_error
 from dynomite_mp.protocol.redis.requests import integer_of, request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -37,7 +37,8 @@ CONCERNED: Final = re.compile(
     rb"|restore)\r\n"
 )
 CARRYING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:rename|renamenx|copy|move)\r\n")
-CREATING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\nh(?:m?set|incrby)")
+CREATING: Final = re.compile(rb"(?i)\*\d+\r\n\$\d+\r\n(?:hm?set|hincrby|set\r)")
+"""The writes that create a key, and keep the deadline of a hash in its place. A SET does so with KEEPTTL."""
 EXPIRING_HASHES: Final = re.compile(rb"(?:subexpiry|keys_with_volatile_items)=(\d+)")
 
 Present = Iterable[tuple[bytes, int]]
@@ -131,15 +132,17 @@ class WrittenHash:
 def _written_hashes(writes: Iterable[Write], present: Present) -> dict[bytes, WrittenHash]:
     hashes: dict[bytes, WrittenHash] = defaultdict(WrittenHash)
     dated = {name for name, deadline in present if deadline > 0}
-    for _, _, names, command, _, deadline in writes:
+    for kind, _, names, command, _, deadline in writes:
         if deadline > 0:
             dated.update(names)
+        elif kind == OVERWRITE:
+            dated.difference_update(names)
         elif names and names[0] in dated and CREATING.match(command):
             hashes[names[0]].may_be_empty = True  # a read just before may have deleted an expired last field
         if names and (written := hashes.get(names[0])):
             if CARRYING.match(command):
                 hashes[names[-1]] = deepcopy(written)
-            elif CREATING.match(command):
+            elif CREATING.match(command) and not (deadline or kind == OVERWRITE):
                 written.may_miss_deadline |= written.may_be_empty
             elif deadline:
                 written.may_miss_deadline = False

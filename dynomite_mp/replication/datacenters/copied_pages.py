@@ -38,7 +38,10 @@ class CopiedPage(Arrivals):
         merged = self._take_rows(page, marks, owners)
         assert self._sender is not None
         for key, place in writers.items():
-            self._stale.wait(self._sender, key, place, ())
+            if place:
+                self._stale.wait(self._sender, key, place, ())
+            else:
+                self.to_send.setdefault(key, (False, WHOLE))
         return merged
 
     def _take_rows(

@@ -324,7 +324,7 @@ class Peering:
         is_readable = yield from self.catch_up.try_page(executor, self.history.fitting)
         if not is_readable or (page := self.catch_up.take_page()) is None:
             return None
-        page, writers = yield from page_rows.chosen(self._copy, page, self._by_place)
+        page, writers = yield from page_rows.chosen(self._env, self._copy, page, self._by_place)
         values, history, marks, forks = page.values, self.history, {}, self.catch_up.forks
         if page.has_history:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}

@@ -37,10 +37,13 @@ def test_a_returning_replica_saves_and_drops_the_last_field_with_a_deadline(redi
 
 LAYOUTS = {"datacenters": {"dc1": {"r1": "o"}, "dc2": {"r1": "o"}}, "racks": {"dc1": {"r1": "o", "r2": "o"}}}
 AFTER_THE_DEADLINE = {
-    "HSET K f 1": ("HSETNX K f 2", "HGET K f; SET K 2 NX", "HGET K f; HSET K g 2", "HGETDEL K FIELDS 1 f; HSET K g 2"),
+    "HSET K f 1": (
+        "HSETNX K f 2", "HGET K f; SET K 2 NX", "HGET K f; HSET K g 2", "HGETDEL K FIELDS 1 f; HSET K g 2",
+        "HGET K f; SET K 2 KEEPTTL",
+    ),
     "HSET K f 1 x 1": (
         "HGET K f; HEXPIRE K 900 FIELDS 1 f", "HGET K f; HDEL K x; HSET K g 2", "HGET K f; HDEL K x; SET K 2 NX",
-        "HSETEX K KEEPTTL FIELDS 1 f 2",
+        "HSETEX K KEEPTTL FIELDS 1 f 2", "HDEL K x; SET K 2 KEEPTTL",
     ),
 }  # fmt: skip
 
@@ -72,4 +75,4 @@ def test_replicas_end_equal_although_their_datastores_delete_an_expired_field_at
                     client.call(*text.replace(" K", f" {key}").split())
         keys = [f"k{number}" for number in range(len(cases))]
         wait_for(lambda: all(state(writer, key) == state(other, key) for key in keys), 30, "equal replicas")
-        assert [stored(other, "GET", key) for key in keys[1::8]] == [b"2"] * 2
+        assert [stored(other, "GET", key) for key in keys[1::10]] == [b"2"] * 2

@@ -1,5 +1,7 @@
 """One datacenter loses keys or fields to its clock or its eviction, and the others have them. In the simulator."""
 
+import copy
+
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
@@ -9,7 +11,7 @@ from tests.sim.log.damages import DAMAGES
 from tests.sim.log.datacenters import call, datacenters, replied, settle_all, settled
 from tests.sim.log.expiring_fields import state_of
 from tests.sim.log.runs import partition
-from tests.sim.log.scripts import stored
+from tests.sim.log.scripts import conflicts_in, stored
 from tests.sim.log.store_commands import Keys
 from tests.unit.replication.log.test_catch_up import write
 from tests.unit.replication.log.test_deferrals import LOG
@@ -118,7 +120,7 @@ def test_an_operator_decides_about_a_cache_that_has_forgotten_its_deletions(keep
         one.happen(one._life, one.node.decide, Decide(leader=(one if keeps else cache).member))
     world.run(3)
     settle_all(world)
-    for one in (writer, *others):
+    for one in (writer, cache, *others):
         assert [stored(one, key) for key in ("new", *KEYS)] == [b"1", None] + [b"v" if keeps else None] * len(KEYS[1:])
 
 
@@ -136,12 +138,64 @@ def test_a_key_that_its_source_has_evicted_comes_from_its_writer(command, value)
     writer.kill()
     heal()
     world.run(6)
-    assert [stored(late, key) for key in KEYS[:3]] == [None, value, None if command == "SET" else b"v"]
+    assert [stored(late, key) for key in KEYS[:3]] == [None, value, None]
+    assert (KEYS[2].encode() in conflicts_in(world)) == (command == "APPEND")
     writer.start()
     world.run(3)
     settle_all(world)
     for one in (writer, late):
         assert [stored(one, key) for key in ("new", *KEYS)] == [b"1", None] + [value] * len(KEYS[1:])
+
+
+def test_a_key_that_a_lost_datacenter_has_emptied_is_missing_at_both_survivors():
+    world, writer, cache, late = datacenters(3)
+    cache.store.evicts = True
+    write(writer, "RPUSH k job")
+    world.run(3)
+    heal = partition(world, [late.member])
+    write(writer, "LPOP k")
+    world.run(0.5)
+    writer.kill()
+    heal()
+    world.run(6)
+    assert (stored(cache, "k"), stored(late, "k")) == (None, None)
+
+
+def test_a_kept_key_gets_the_write_that_a_cache_has_evicted_and_forgotten():
+    world, writer, cache, late = with_evicted_keys(3)
+    heal = partition(world, [late.member])
+    write(writer, *(f"SET {key} w" for key in KEYS))
+    world.run(0.5)
+    writer.kill()
+    for key in KEYS:
+        cache.store.evict(key.encode())
+    overflow_table(cache)
+    heal()
+    world.run(10)
+    late.happen(late._life, late.node.decide, Decide(leader=late.member))
+    world.run(3)
+    writer.start()
+    world.run(10)
+    writer.happen(writer._life, writer.node.decide, Decide(leader=writer.member))
+    world.run(3)
+    settle_all(world)
+    assert [stored(one, key) for one in (writer, late) for key in KEYS] == [b"w"] * 2 * len(KEYS)
+
+
+def test_a_restored_datacenter_gets_its_own_removal_back_from_a_cache():
+    world, writer, cache = datacenters()
+    cache.store.evicts = True
+    write(writer, "RPUSH k job")
+    world.run(3)
+    older = copy.deepcopy((writer.disks, writer.store.keys))
+    write(writer, "LPOP k")
+    world.run(0.5)
+    writer.kill()
+    writer.disks, writer.store.keys = older
+    writer.start()
+    world.run(3)
+    settled(world)
+    assert stored(writer, "k") is None
 
 
 @pytest.mark.parametrize("is_away", [False, True])
