@@ -17,6 +17,7 @@ with the latest of those writes is asked for its whole value:
     the same, and the key waits for a value           WANTED as needed, to its supplier, unless the request is needed
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key;
                                                       a needed value is sent after all if that writer has not answered
+    a cache sends a missing key unasked               SENT_VALUE in return (see page_rows.py)
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
@@ -156,7 +157,10 @@ class Arrivals:
         for whole in writes:
             if whole[KIND] == SENT_VALUE:
                 key, fields = whole[KEYS][0], unpack(whole[EXPECTED])
-                values += [] if self._may_be_evicted(entry, key, fields) else self._take_value(entry, key, fields)
+                if self._may_be_evicted(entry, key, fields):
+                    self._take_value_request(entry, key, place_of(self._own), False, WHOLE)  # so that both end equal
+                else:
+                    values += self._take_value(entry, key, fields)
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
             elif has_marks and any(self._is_marked(entry, key) for key in whole[KEYS]):

@@ -7,6 +7,7 @@ import pytest
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Transaction
+from tests.sim.log import mixed_eviction
 from tests.sim.log.damages import DAMAGES
 from tests.sim.log.datacenters import call, datacenters, replied, settle_all, settled
 from tests.sim.log.expiring_fields import state_of
@@ -196,6 +197,11 @@ def test_a_restored_datacenter_gets_its_own_removal_back_from_a_cache():
     world.run(3)
     settled(world)
     assert stored(writer, "k") is None
+
+
+@pytest.mark.parametrize("seed", [15, 18])
+def test_a_cache_gets_the_value_whose_removal_the_others_have_ignored(seed):
+    assert mixed_eviction.problems_of(seed) == []
 
 
 @pytest.mark.parametrize("is_away", [False, True])
