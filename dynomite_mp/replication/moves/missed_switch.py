@@ -162,7 +162,7 @@ def _has_clocks(disk: Disk) -> bool:
 
 def _last_copied(disk: Disk, entries: EntryLog, switched_logs: Sequence[int]) -> int:
     """Return the log's last entry when its files were found to be copies, or UNLIMITED if they never were. A log that
-    has taken part in no switch counts as an empty copy."""
+    has taken part in no switch counts as an empty copy: it is of new disks, or of a shard that was declared lost."""
     ballot = ballot_in(disk.load("ballot"))
     if ballot and switched_logs and ballot.log_id not in switched_logs:
         return 0
@@ -317,8 +317,7 @@ class OldWrites:
     def _collect_log(self, name: str) -> Job[None]:
         entries, switched_us = EntryLog(self._host.disk(name)), self._map.switched_us
         _, last_elected = (0, entries.last) if self._merges else entries.position_at(entries.last)
-        # The switch has not waited for a lost node, which is no member any more.
-        copied = _last_copied(self._host.disk(name), entries, self._map.switched_logs if self._datacenter else ())
+        copied = _last_copied(self._host.disk(name), entries, self._map.switched_logs)
         last_elected = last_elected if self._merges else min(last_elected, copied)
         if last_elected < entries.last:
             self._outbox_after_us = 0

@@ -56,7 +56,7 @@ def note_missed_switch(
         _mark_values(host, first_shard if has_switched else (), BESIDE_OTHERS)
         return has_switched
     is_of_cluster = before is not None or is_unlogged or any(map(_has_met_others, replicas))
-    is_of_cluster |= any(_has_only_later_writes(one, after.switched_us) for one in replicas)
+    is_of_cluster |= any(_has_only_later_writes(one, after) for one in replicas)
     has_served = is_unlogged or any(one.copy.log.last or one.copy.ballot.floor > START for one in replicas)
     if not (is_of_cluster and has_served):
         return False
@@ -109,16 +109,19 @@ def _has_met_others(replica: Replica) -> bool:
     return any(not is_base(last) for entry in entries for last in remote_origins(entry.seen).values())
 
 
-def _has_only_later_writes(replica: Replica, switched_us: int) -> bool:
+def _has_only_later_writes(replica: Replica, after: ClusterMap) -> bool:
     """Return whether its log began empty after the switch, and has taken writes. A new disk with an old file does that
-    while it reaches no peer."""
+    while it reaches no peer. A clock may have been wrong, so the time counts only for a map that names no log."""
     copy, first = replica.copy, next((page[0] for page in replica.copy.log.pages(0)), None)
     if first is not None and not first.clock:  # with one datacenter, only an isolated leader writes alone
         return copy.log.position_at(copy.log.last) == START and copy.contents is not Contents.UNKNOWN
     if first is None or not copy.has_position or slot(Slot.FILL) in copy.origins:
         return False
-    began_us = min(first.clock, copy.ballot.log_id or first.clock)
-    return began_us > switched_us > 0 and any(0 < origin < RESET for origin in copy.origins)
+    if after.switched_logs:
+        is_later = copy.ballot.log_id not in after.switched_logs
+    else:
+        is_later = min(first.clock, copy.ballot.log_id or first.clock) > after.switched_us > 0
+    return is_later and any(0 < origin < RESET for origin in copy.origins)
 
 
 def _mark_missed(disks: Iterable[Disk]) -> None:
