@@ -219,6 +219,28 @@ def test_no_write_with_a_slow_clock_is_dropped_when_the_replicas_of_an_old_log_m
     assert world.saved == {b"fresh"}
 
 
+def test_a_removed_node_on_a_new_disk_sets_its_writes_aside_whatever_its_clock_has_shown():
+    world = MovingWorld(1, 1, remote=[(1, 1), (1, 1)], delay_ms=10)
+    world.start()
+    first, _, removed = world.members
+    write(first, "SET early old")
+    settle(world)
+    copies = empty([removed])
+    world.change(remove=["dc3"])
+    settle(world)
+    stop(world, "dc3")
+    removed.clock_offset_us = -60_000_000
+    heal = apart(world, copies)
+    start(copies, copies, with_position=True)
+    world.run(8)
+    write(removed, "SET fresh v")
+    world.run(1)
+    removed.clock_offset_us = 0
+    heal()
+    assert world.run(10, lambda: world.saved)
+    assert world.saved == {b"fresh"}
+
+
 def test_all_values_are_set_aside_if_the_log_has_lost_writes_with_a_time_from_before_the_switch():
     world, copies = changed((1, 1), age_s=10)
     (second,) = stop(world, "dc2")
