@@ -6,7 +6,7 @@
 
 Invariant: an eviction in another datacenter costs this shard only the keys that were last written there. If a third
 datacenter has written such a key last, the key waits for that one's value. An unreachable writer may never answer, and
-may have emptied the key. So the key is deleted as at the source, and its value is set aside unless it is overwritten.
+may have emptied the key. So the key is deleted as at the source. A deleted value is set aside unless it is overwritten.
 A source without marks cannot tell an evicted key from a deleted one, so an operator decides; see floors.py.
 A key that stays then returns to the source too.
 """
@@ -56,7 +56,7 @@ def chosen(
         removed = {key: Marks.unpacked(marks) for key, value, marks in rows if is_removal(copy.datastore, value)}
         latest = {key: _latest_writer(marks, page) for key, marks in removed.items()}
         writers = {key: place for key, place in latest.items() if place != page.place and place in shippers}
-        doubted = [key for key, place in latest.items() if place != page.place and not removed[key].has_overwrite(mine)]
+        doubted = [key for key in removed if not removed[key].has_overwrite(mine)]
         kept = {key for key in doubted if not latest[key] or (key in writers and shippers[writers[key]].status)}
         yield from set_aside_values(env, copy, [key for key in doubted if key not in kept], are_conflicts=True)
         rows = [row for row in rows if row[0] not in kept]

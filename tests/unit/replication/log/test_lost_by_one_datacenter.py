@@ -15,7 +15,7 @@ from tests.sim.log.runs import partition
 from tests.sim.log.scripts import conflicts_in, stored
 from tests.sim.log.store_commands import Keys
 from tests.unit.replication.log.test_catch_up import write
-from tests.unit.replication.log.test_deferrals import LOG
+from tests.unit.replication.log.test_deferrals import LOG, overflow
 
 KEYS = [f"k{number}" for number in range(20)]
 
@@ -146,6 +146,23 @@ def test_a_key_that_its_source_has_evicted_comes_from_its_writer(command, value)
     settle_all(world)
     for one in (writer, late):
         assert [stored(one, key) for key in ("new", *KEYS)] == [b"1", None] + [value] * len(KEYS[1:])
+
+
+def test_a_value_is_set_aside_if_a_cache_has_changed_it_and_then_evicted_it():
+    world, cache, late = datacenters(limits=LOG)
+    cache.store.evicts = True
+    write(late, "RPUSH changed a", "SET replaced a", "SET deleted a")
+    world.run(3)
+    heal = partition(world, [late.member])
+    world.run(2.2)
+    write(cache, "RPUSH changed b", "SET replaced b", "DEL deleted")
+    cache.store.evict(b"changed")
+    cache.store.evict(b"replaced")
+    overflow(cache)
+    heal()
+    world.run(8)
+    assert [stored(late, key) for key in ("changed", "replaced", "deleted")] == [None] * 3
+    assert [key in conflicts_in(world) for key in (b"changed", b"replaced", b"deleted")] == [True, False, False]
 
 
 def test_a_key_that_a_lost_datacenter_has_emptied_is_missing_at_both_survivors():
