@@ -253,6 +253,12 @@ class Facts(NamedTuple):
     """The full sync of one of its shards from another datacenter is unfinished."""
     kept_percent: int = 0
     """If its datastore evicts only keys with deadlines: the share of the other keys."""
+    has_evicted: bool = False
+    """One of its replicas may have evicted keys, and has not reloaded them."""
+
+    @property
+    def may_miss_keys(self) -> bool:
+        return self.has_evicted or (self.evicts and self.max_bytes > 0)
 
 
 MESSAGES: Final[tuple[Any, ...]] = (

@@ -96,6 +96,8 @@ class MapFields(NamedTuple):
     switched_logs: tuple[int, ...] = ()
     """The ids of the logs that have ended at a switch, the latest first. New disks with an old configuration found
     other logs. All their writes are later than the switch, whatever the clocks say."""
+    evicting: tuple[str, ...] = ()
+    """During a change: the nodes that evict keys, or may have done so. See sources.py."""
 
 
 class ClusterMap(MapFields):
@@ -111,7 +113,8 @@ class ClusterMap(MapFields):
         """Take the fields as msgpack or JSON gives them."""
         cluster, version, generation, nodes, target, lost, *rest = plain[: len(cls._fields)]
         found = cls(cluster, version, generation, nodes_of(nodes), nodes_of(target), tuple(lost), *rest)
-        return found._replace(dead=tuple(found.dead), switched_logs=tuple(found.switched_logs))
+        found = found._replace(dead=tuple(found.dead), evicting=tuple(found.evicting))
+        return found._replace(switched_logs=tuple(found.switched_logs))
 
     @cached_property
     def layout(self) -> Layout:
@@ -144,8 +147,11 @@ class ClusterMap(MapFields):
 
     # ---- the next version
 
-    def begun(self, target: Nodes, lost: Sequence[str], rate: int, nonce: int) -> "ClusterMap":
-        settled = self._settled(self.generation, self.nodes)._replace(cluster=self.cluster or nonce)
+    def begun(
+        self, target: Nodes, lost: Sequence[str], rate: int, nonce: int, evicting: Iterable[str] = ()
+    ) -> "ClusterMap":
+        settled = self._settled(self.generation, self.nodes)
+        settled = settled._replace(cluster=self.cluster or nonce, evicting=tuple(sorted(evicting)))
         return settled._replace(target=target, lost=tuple(lost), rate=rate, next_generation=settled.version)
 
     def paused(self) -> "ClusterMap":
@@ -180,7 +186,7 @@ class ClusterMap(MapFields):
             settled = self._settled(self.next_generation, self.target)
             ids = (*sorted(set(logs)), *self.switched_logs)[:SWITCHED_LOGS_MOST]
             return settled._replace(switched_us=max(clock_us, self.switched_us), switched_logs=ids)
-        return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0)
+        return self._replace(generation=self.next_generation).begun(self.target, self.lost, self.rate, 0, self.evicting)
 
 
 def nodes_of(rows: Sequence[Sequence[Any]]) -> Nodes:

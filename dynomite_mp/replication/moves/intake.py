@@ -18,9 +18,10 @@ from dynomite_mp.protocol.log.moves import Declined, Pull, Pulled, Report
 from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves import next_logs
 from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
-from dynomite_mp.replication.moves.leftovers import NAME, Copy, Leftovers
+from dynomite_mp.replication.moves.leftovers import NAME, Copy, Leftovers, full_name
 from dynomite_mp.replication.moves.ports import MoveHost
-from dynomite_mp.replication.moves.ranges import Ranges, common, without
+from dynomite_mp.replication.moves.ranges import Ranges, union, without
+from dynomite_mp.replication.moves.sources import sources_of
 from dynomite_mp.replication.moves.transfer import Interrupted, Transfer
 
 FOLLOW_MS: Final = 20  # between two pulls that ask only for entries
@@ -94,19 +95,14 @@ class Intake:
         """The map's version and the homes in the first records. None: the copy has changed since they were stored."""
 
     def _find_sources(self, failures: int) -> list[Source]:
-        layout, own, sources = self._map.layout, self._node, []
-        voters = self._map.voters
-        datacenter = own.dc if own.dc in layout.shards else min(layout.nodes[one].dc for one in voters)
-        for shard in layout.shards[datacenter]:
-            if ranges := common(shard.ranges, self.ranges):
-                nodes = [layout.nodes[layout.ids[member]] for member in shard.members if layout.ids[member] in voters]
-                nodes.sort(key=lambda node: node.rack != own.rack)
-                transfer = Transfer(
-                    f"{datacenter}/{shard.name}", shard.name, ranges, self._host.keys_in(ranges), self._host.nonce(),
-                    is_limited=self._map.rate > 0,
-                )  # fmt: skip
-                turn = failures % len(nodes)
-                sources.append(Source(transfer, nodes[turn:] + nodes[:turn]))
+        sources = []
+        for shard, ranges, nodes in sources_of(self._map, self._node, self.ranges):
+            transfer = Transfer(
+                full_name(shard), shard.name, ranges, self._host.keys_in(ranges), self._host.nonce(),
+                is_limited=self._map.rate > 0,
+            )  # fmt: skip
+            turn = failures % len(nodes)
+            sources.append(Source(transfer, nodes[turn:] + nodes[:turn]))
         return sources
 
     @property
@@ -300,8 +296,10 @@ class Intake:
         records = {one.name: next_logs.first_record(paused, self._node.dc, one, homes, flushes) for one in self._shards}
         if (yield from self._store_records(records)) is None and not self._store.evicts:
             raise Interrupted("its datastore has been flushed")
+        replicas = self._host.log.replicas.values() if self._host.log else ()
+        evicted = union(*(one.shard.ranges for one in replicas if one.copy.ballot.may_have_evicted))
         for shard in self._shards:
-            ballot = next_logs.first_ballot(paused, had_lost_writes=bool(common(shard.ranges, losses)))
+            ballot = next_logs.first_ballot(paused, shard, losses, evicted)
             self._host.disk(shard.name).save("ballot", ballot, sync=True)
         self.prepared = paused.version, homes
 

@@ -236,6 +236,10 @@ class LocalSteps:
         return any(one.copy.ballot.empty_at and one.copy.ballot.has_lost_writes for one in self._replicas)
 
     @property
+    def may_have_evicted(self) -> bool:
+        return any(one.copy.ballot.may_have_evicted for one in self._replicas)
+
+    @property
     def has_part_of_keys(self) -> bool:
         return any(has_part_of_keys(one.copy.origins) for one in self._replicas)
 

@@ -189,7 +189,12 @@ def missed_ballot() -> bytes:
     return Ballot(floor=MISSED_SWITCH).stored()
 
 
-def first_ballot(cluster_map: ClusterMap, *, had_lost_writes: bool) -> bytes:
+def first_ballot(cluster_map: ClusterMap, shard: Shard, losses: Ranges, evicted: Ranges) -> bytes:
+    """`losses` are the tokens with lost writes, and `evicted` those whose keys this node may have evicted. A sole
+    replica has no peer from which it could reload those."""
     term, log_id = cluster_map.version, _log_id(cluster_map)
-    ballot = Ballot(log_id, term, is_member=True, remembers=True, floor=(term, 1), had_lost_writes=had_lost_writes)
-    return ballot.stored()
+    return Ballot(
+        log_id, term, is_member=True, remembers=True, floor=(term, 1),
+        had_lost_writes=bool(common(shard.ranges, losses)),
+        may_have_evicted=len(shard.members) > 1 and bool(common(shard.ranges, evicted)),
+    ).stored()  # fmt: skip

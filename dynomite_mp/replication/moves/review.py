@@ -60,7 +60,9 @@ def reviewed(
         raise TopologyError(f"datacenter {name} is a home", "move it with dynomite-mp home, and correct `homes`")
     check_copies(current, lost, target)
     _check_eviction(current.layout, layout_of(target, 0), facts)
-    return current.begun(target, [node.id for node in lost], changes.rate, nonce)
+    answered = (node for node in (*current.nodes, *added) if node.address in facts)
+    evicting = (node.id for node in answered if facts[node.address].may_miss_keys)
+    return current.begun(target, [node.id for node in lost], changes.rate, nonce, evicting)
 
 
 def _check_datastores(facts: Mapping[str, Facts]) -> None:
@@ -86,7 +88,7 @@ def _check_databases(target: Collection[MapNode], facts: Mapping[str, Facts]) ->
 def _check_eviction(before: Layout, after: Layout, facts: Mapping[str, Facts]) -> None:
     """Refuse to delete the last whole copy of keys if a datastore that evicts would keep or supply them instead."""
     nodes = [node for node in before.nodes.values() if node.address in facts]
-    evicting = [node for node in nodes if facts[node.address].evicts and facts[node.address].max_bytes]
+    evicting = [node for node in nodes if facts[node.address].may_miss_keys]
     whole = [node for node in nodes if node not in evicting and facts[node.address].used_bytes]  # 0.3.0 tells nothing
     kept = [common(before.ranges_of(node.id), after.ranges_of(node.id)) for node in whole]
     for node in whole if evicting else ():

@@ -333,7 +333,8 @@ class MovingWorld(World):
         added = [MapNode(f"{one.address}#{current.version}", one.dc, one.rack, one.host, 1, ()) for one in locals_]
         gone, dead = planner.selected(current.nodes, [*remove, *lost]), planner.selected(current.nodes, lost)
         target = planner.target_of(current.nodes, added, gone, SPACE, rebalance=False)
-        wanted = current.begun(target, [node.id for node in dead], rate, 77)
+        evicting = [node.id for node in (*current.nodes, *added) if self.machines[node.address].store.evicts]
+        wanted = current.begun(target, [node.id for node in dead], rate, 77, evicting)
         self.order(wanted, [one for one in self.members if one.address not in lost][-1])
         return wanted
 

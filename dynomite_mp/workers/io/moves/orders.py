@@ -210,7 +210,7 @@ class Orders:
             {name: str(getattr(config, name)) for name in SETTINGS}, objection, own.keys, own.size_bytes,
             mover.store.stored.has_leftovers, waiting, own.used_bytes, own.max_bytes, own.evicts, own.ids,
             own.last_database, own.missing_database, own.databases, only_copies(mover), mover.steps.has_started_empty,
-            mover.steps.has_part_of_keys, own.kept_percent,
+            mover.steps.has_part_of_keys, own.kept_percent, mover.steps.may_have_evicted,
         )  # fmt: skip
 
 

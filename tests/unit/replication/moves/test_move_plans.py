@@ -162,6 +162,16 @@ def test_a_rack_that_evicts_does_not_replace_the_last_whole_copy(racks, evicting
         assert review.reviewed(current, changes, facts, (), SPACE, 7)
 
 
+def test_the_map_of_a_change_lists_the_nodes_that_may_be_missing_keys():
+    current = ClusterMap(1, 1, 0, even(3, 1))
+    facts = facts_of(current)
+    facts["n0.0:1"] = facts["n0.0:1"]._replace(evicts=True, max_bytes=1 << 30)
+    facts["n1.0:1"] = facts["n1.0:1"]._replace(has_evicted=True)
+    wanted = review.reviewed(current, Changes(remove=("n0.0:1",)), facts, (), SPACE, 7)
+    assert wanted.evicting == wanted.paused().resumed().evicting == ("n0.0", "n1.0")
+    assert wanted.switched().evicting == wanted.aborted().evicting == ()
+
+
 @pytest.mark.parametrize(("racks", "warns"), [(1, True), (2, False)])
 def test_a_plan_asks_to_name_a_peer_in_the_file_of_a_single_node(racks, warns):
     current = ClusterMap(1, 1, 0, even(racks, 1))
