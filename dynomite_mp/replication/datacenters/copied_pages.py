@@ -32,12 +32,12 @@ class CopiedPage(Arrivals):
 
     def take_copied(
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]],
-        writers: Mapping[bytes, int],
+        suppliers: Mapping[bytes, int],
     ) -> list[Merged]:  # fmt: skip
-        """Merge the page. `owners`: see Positions. `writers`: see page_rows.chosen."""
+        """Merge the page. `owners`: see Positions. `suppliers`: see page_rows.chosen."""
         merged = self._take_rows(page, marks, owners)
         assert self._sender is not None
-        for key, place in writers.items():
+        for key, place in suppliers.items():
             if place:
                 self._stale.wait(self._sender, key, place, ())
             else:

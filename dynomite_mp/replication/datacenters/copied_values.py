@@ -17,6 +17,7 @@
 
 A shard that takes the positions of a source with a skipped write asks for that write's result too. If the shard
 itself has made that write before it became empty, it asks a third datacenter.
+A shard that already has that result sends it, because the writer may be lost before it answers.
 
 No write is repeated on a value that may already have it, as after the source has lost the marks of a copied value.
 
@@ -120,6 +121,8 @@ def judge(
     verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
     if supplier not in (0, place_of(own), *absent) and (verdict.takes or is_ahead(seen, page.mine, supplier)):
         return verdict._replace(asks=supplier)
+    if supplier and not asked and verdict == Verdict() and page.mode is Mode.MERGES:
+        return Verdict(sends=not is_ahead(seen, page.mine, supplier))
     if not asked or verdict == Verdict() or (has_result and verdict.takes):
         return verdict
     if asked not in absent:

@@ -324,7 +324,7 @@ class Peering:
         is_readable = yield from self.catch_up.try_page(executor, self.history.fitting)
         if not is_readable or (page := self.catch_up.take_page()) is None:
             return None
-        page, writers = yield from page_rows.chosen(self._env, self._copy, page, self._by_place)
+        page, suppliers = yield from page_rows.chosen(self._env, self._copy, page, self._positions, self._by_place)
         values, history, marks, forks = page.values, self.history, {}, self.catch_up.forks
         if page.has_history:
             floor: Seen | None = None if page.mode is Mode.MERGES else {}
@@ -340,7 +340,7 @@ class Peering:
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(CopiedPage, is_filling=False)
-        return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners, writers)
+        return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners, suppliers)
 
     # ---- merging
 

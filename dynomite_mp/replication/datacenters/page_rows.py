@@ -2,11 +2,12 @@
 
     the source's keys are only added         the keys that are missing here
     a wrong clock has expired keys here      the same, and the hashes that are missing a field with a deadline
-    the source evicts, and the shard less    all, except a missing key without a known write, or whose writer answers
+    the source evicts, and the shard less    all, except a missing key without a known write, or whose supplier answers
 
-Invariant: an eviction in another datacenter costs this shard only the keys that were last written there. If a third
-datacenter has written such a key last, the key waits for that one's value. An unreachable writer may never answer, and
-may have emptied the key. So the key is deleted as at the source. A deleted value is set aside unless it is overwritten.
+Invariant: an eviction at the source deletes no key that a third datacenter can supply. The key waits for the value of
+a datacenter that evicts less and has its writes, or else for that of its last writer.
+An unreachable supplier may never answer, and the writes may have emptied the key. So the key is then deleted as at the
+source. A deleted value is set aside unless it is overwritten.
 A source without marks cannot tell an evicted key from a deleted one, so an operator decides; see floors.py.
 A key that stays then returns to the source too.
 """
@@ -17,8 +18,9 @@ from enum import IntEnum
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
-from dynomite_mp.replication.datacenters.marks import Marks
+from dynomite_mp.replication.datacenters.marks import Mark, Marks, covers
 from dynomite_mp.replication.datacenters.origins import place_of
+from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.repeats import is_removal
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.environment import Environment
@@ -45,31 +47,52 @@ def evicts_more(source: RemoteStatus | None, copy: LocalCopy) -> bool:
 
 
 def chosen(
-    env: Environment, copy: LocalCopy, page: Page, shippers: Mapping[int, Shipper]
+    env: Environment, copy: LocalCopy, page: Page, positions: Positions, shippers: Mapping[int, Shipper]
 ) -> Job[tuple[Page, dict[bytes, int]]]:
     """Return the page with those rows, and the place that has the value of each evicted key. 0: this shard has it."""
-    rows, mine, writers = page.values.rows, page.mine, dict[bytes, int]()
+    rows, mine, suppliers = page.values.rows, page.mine, dict[bytes, int]()
     if page.mode in (Mode.ADDS, Mode.RELOADS):
         missing = yield from _missing(copy.datastore, page)
         rows = [row for row in rows if row[0] in missing]
     elif page.mode is Mode.MERGES and evicts_more(shippers[page.place].status, copy):
         removed = {key: Marks.unpacked(marks) for key, value, marks in rows if is_removal(copy.datastore, value)}
-        latest = {key: _latest_writer(marks, page) for key, marks in removed.items()}
-        writers = {key: place for key, place in latest.items() if place != page.place and place in shippers}
-        doubted = [key for key in removed if not removed[key].has_overwrite(mine)]
-        kept = {key for key in doubted if not latest[key] or (key in writers and shippers[writers[key]].status)}
+        thirds = _Thirds(copy, page, positions, shippers)
+        found = {key: thirds.supplier(key, marks.known_beyond(mine)) for key, marks in removed.items()}
+        doubted = [key for key, marks in removed.items() if not marks.has_overwrite(mine)]
+        unwritten = {key for key in doubted if not removed[key].known_beyond(mine)}
+        kept = unwritten | {key for key in doubted if found[key] and shippers[found[key]].status}
         yield from set_aside_values(env, copy, [key for key in doubted if key not in kept], are_conflicts=True)
         rows = [row for row in rows if row[0] not in kept]
         forgotten = (place_of(one) for one, last in page.values.floor.items() if last > mine.get(one, 0))
         third = next((place for place in forgotten if place != page.place and place in shippers), 0)
-        writers |= {key: third for key in doubted if not latest[key]}
-    return page._replace(values=page.values._replace(rows=rows)), writers
+        suppliers = {key: place for key, place in found.items() if place} | dict.fromkeys(sorted(unwritten), third)
+    return page._replace(values=page.values._replace(rows=rows)), suppliers
 
 
-def _latest_writer(marks: Marks, page: Page) -> int:
-    """Return the place with the latest known write that the shard is missing, or 0."""
-    new = marks.known_beyond(page.mine)
-    return place_of(max(new, key=lambda origin: new[origin].clock)) if new else 0
+class _Thirds:
+    """The shards of the datacenters other than the page's source."""
+
+    def __init__(self, copy: LocalCopy, page: Page, positions: Positions, shippers: Mapping[int, Shipper]) -> None:
+        self._positions = positions
+        self._statuses = {place: one.status for place, one in shippers.items() if place != page.place}
+        whole = {place: own for place, own in self._statuses.items() if own and not evicts_more(own, copy)}
+        self._vectors = {place: positions.shared(place, own.origins, place) for place, own in whole.items()}
+
+    def supplier(self, key: bytes, new: Mapping[int, Mark]) -> int:
+        """Return the place to ask for a key with these new writes, or 0. Only the shard's own lost writes wait for an
+        unreachable datacenter that may not have them. All deletions of the source would be too many to remember."""
+        if not new:
+            return 0
+        writer = place_of(max(new, key=lambda origin: new[origin].clock))
+        owners = [place for place in self._positions.owners(key) if place in self._statuses]
+        if holders := [place for place in owners if self._has_writes(place, new)]:
+            return writer if writer in holders else holders[0]
+        absent = (place for place in owners if writer == self._positions.place and not self._statuses[place])
+        return writer if writer in self._statuses else next(absent, 0)
+
+    def _has_writes(self, place: int, new: Mapping[int, Mark]) -> bool:
+        writes = {origin: mark.number for origin, mark in new.items() if place_of(origin) != place}
+        return place in self._vectors and covers(self._vectors[place], writes)
 
 
 def _missing(datastore: Datastore, page: Page) -> Job[set[bytes]]:

@@ -70,9 +70,10 @@ def check_copies(current: ClusterMap, lost: Collection[MapNode], target: Nodes) 
         if name in living or any(node.dc == name for node in target):
             for shard in (one for one in shards if members.issuperset(one.members)):
                 owners = ", ".join(layout.nodes[layout.ids[member]].address for member in shard.members)
+                advice = "start one of these nodes, if need be with an empty disk, or declare the whole datacenter lost"
                 raise TopologyError(
                     f"in datacenter {name}, the keys of shard {shard.name} are only on {owners}",
-                    "start one of these nodes, if need be with an empty disk, or declare the whole datacenter lost",
+                    advice if name in living or not living else "add its new nodes after this change, in a second one",
                 )
         for shard in shards if name in living and len(living) > 1 else ():
             if len(set(shard.members) - members) < shard.majority:

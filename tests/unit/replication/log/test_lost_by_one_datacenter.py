@@ -216,6 +216,73 @@ def test_a_restored_datacenter_gets_its_own_removal_back_from_a_cache():
     assert stored(writer, "k") is None
 
 
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_restored_datacenter_gets_the_writes_back_that_a_cache_has_evicted(is_away):
+    world, cache, writer, third = datacenters(3)
+    cache.store.evicts = True
+    write(writer, "SET count 100", "RPUSH jobs job", "SET deleted v")
+    world.run(3)
+    older = copy.deepcopy((writer.disks, writer.store.keys))
+    write(writer, "INCR count", "LPOP jobs", "SET new v", "DEL deleted")
+    world.run(3)
+    cache.store.evict(b"count")
+    cache.store.evict(b"new")
+    writer.kill()
+    heal = partition(world, [third.member]) if is_away else lambda: None
+    writer.disks, writer.store.keys = older
+    writer.start()
+    world.run(6)
+    heal()
+    world.run(3)
+    settle_all(world)
+    for one in (writer, third):
+        assert [stored(one, key) for key in ("count", "jobs", "new", "deleted")] == [b"101", None, b"v", None]
+    assert bool(conflicts_in(world)) == is_away
+
+
+def test_a_key_that_a_cache_has_written_and_evicted_comes_from_a_third_datacenter():
+    world, cache, third, late = datacenters(3, limits=LOG)
+    cache.store.evicts = True
+    write(late, "RPUSH changed a", "SET deleted a")
+    world.run(3)
+    heal = partition(world, [late.member])
+    world.run(2.2)
+    write(cache, "RPUSH changed b", "SET new b", "DEL deleted")
+    world.run(0.5)
+    cache.store.evict(b"changed")
+    cache.store.evict(b"new")
+    overflow(cache)
+    heal()
+    world.run(3)
+    settle_all(world)
+    for one in (third, late):
+        assert [stored(one, key) for key in ("changed", "new", "deleted")] == [[b"a", b"b"], b"b", None]
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+def test_the_survivors_get_the_writes_of_a_lost_datacenter_that_a_cache_has_evicted(is_away):
+    world, cache, late, third, writer = datacenters(4)
+    cache.store.evicts = True
+    write(writer, "SET count 100")
+    world.run(3)
+    heal = partition(world, [late.member])
+    world.run(2.2)
+    write(writer, "INCR count", "SET new v")
+    world.run(0.5)
+    cache.store.evict(b"count")
+    cache.store.evict(b"new")
+    writer.kill()
+    world.run(3)
+    if is_away:
+        third.kill()
+    heal()
+    world.run(6)
+    if is_away:
+        third.start()
+    world.run(8)
+    assert [stored(one, key) for one in (late, third) for key in ("count", "new")] == [b"101", b"v"] * 2
+
+
 @pytest.mark.parametrize("seed", [15, 18])
 def test_a_cache_gets_the_value_whose_removal_the_others_have_ignored(seed):
     assert mixed_eviction.problems_of(seed) == []

@@ -180,6 +180,13 @@ def test_a_plan_asks_to_name_a_peer_in_the_file_of_a_single_node(racks, warns):
     assert (review.NAMES_NO_PEER % "n0.0:1" in review.described(current, wanted, facts, SPACE)["warnings"]) == warns
 
 
+def test_a_lost_datacenter_gets_new_nodes_in_a_second_change():
+    places = ("a", "dc1"), ("b", "dc2"), ("c", "dc2")
+    kept, lost, new = (MapNode(host, dc, "r0", host, 1, (0,)) for host, dc in places)
+    with pytest.raises(TopologyError, match="in a second one"):
+        planner.check_copies(ClusterMap(1, 1, 0, (kept, lost)), [lost], (kept, new))
+
+
 def test_the_last_replica_of_a_shard_cannot_be_declared_lost():
     current = ClusterMap(1, 1, 0, even(2, 2))
     lost = planner.selected(current.nodes, ["n0.0:1", "n1.0:1"])
