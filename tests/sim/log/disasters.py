@@ -419,9 +419,9 @@ class Disaster:
         self._is_over = True
         for _ in range(SETTLE_S):
             world.run(0.3)
-            if world.run(0.7, world.is_settled):
+            if world.run(0.7, world.is_settled) and not world.has_paused_store:
                 world.run(2.3)  # a node may yet notice its damaged datastore, and then need the operator
-                if world.run(SETTLE_S, world.is_settled):
+                if world.run(SETTLE_S, world.is_settled) and not world.has_paused_store:
                     break
             if not self._empties_other_cluster():
                 self._operate()

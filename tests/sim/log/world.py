@@ -176,6 +176,11 @@ class World:
             found[member] = {key: (keys.get(key), keys.expiries.get(key)) for key in own if keys.get(key) is not None}
         return found
 
+    @property
+    def has_paused_store(self):
+        """A request can hang a datastore after the last round of faults, when another datacenter sends it."""
+        return any(one._is_store_paused for one in self.machines.values())
+
     def is_settled(self):
         for shard in self.shards:
             leader = self.leader_of(shard)

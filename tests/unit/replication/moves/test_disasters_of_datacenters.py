@@ -38,6 +38,7 @@ SEEDS = {
     "a receiver restarts between the first two parts of a frame": 4742,
     "a restored replica has the prepared id of a log that a whole replica has begun under another": 1732,
     "a removed node takes writes on a new disk, with a time from before the switch": 2656,
+    "a merged request hangs a datastore after the last round of faults": 3528,
 }
 
 
