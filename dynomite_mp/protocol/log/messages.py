@@ -120,6 +120,7 @@ class Keys(IntEnum):
     ALL = 0
     EXPIRING = 1  # those with a deadline, of their own or of a field, up to a time
     CHANGED = 2  # those that were written behind an entry
+    NAMES = 3  # all, without their values; only between datacenters
 
 
 class CatchingUp(IntEnum):
@@ -150,7 +151,7 @@ class RemoteStatus(NamedTuple):
     """It sends entries only to a shard that has this position in its log. None: it supplies no catch-up."""
     catching_up: int = CatchingUp.NO
     eviction: int = 0
-    """See replication.datacenters.page_rows."""
+    """See replication.datacenters.evictions."""
 
     @property
     def supplies(self) -> bool:

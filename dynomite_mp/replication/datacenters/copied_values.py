@@ -43,7 +43,7 @@ class Mode(Enum):
     FILLS = 1  # the shard began empty, and serves no client until it has all keys
     ADDS = 2  # the source has keys from before its log, or a cache has lost its items; existing keys are kept
     REPLACES = 3  # an operator has given up the writes that the shard cannot name
-    RELOADS = 4  # keys have expired early; the source lists those with deadlines, and the shard asks for missing ones
+    RELOADS = 4  # keys have expired early or were evicted; the source lists keys, and the shard asks for missing ones
 
 
 class Page(NamedTuple):

@@ -1,8 +1,9 @@
 """Chooses the rows of a catch-up's page that the shard merges.
 
     the source's keys are only added         the keys that are missing here
-    a wrong clock has expired keys here      the same, and the hashes that are missing a field with a deadline
+    keys have expired early, or are evicted  the same, and the hashes that are missing a field with a deadline
     the source evicts, and the shard less    all, except a missing key without a known write, or whose supplier answers
+    a wrong clock has expired keys there     all; the values that the source may have lost are set aside first
 
 Invariant: an eviction at the source deletes no key that a third datacenter can supply. The key waits for the value of
 a datacenter that evicts less and has its writes, or else for that of its last writer.
@@ -13,37 +14,19 @@ A key that stays then returns to the source too.
 """
 
 from collections.abc import Mapping
-from enum import IntEnum
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.evictions import evicts_more
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, covers
-from dynomite_mp.replication.datacenters.origins import place_of
+from dynomite_mp.replication.datacenters.origins import Slot, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.repeats import is_removal
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.saved_values import set_aside_values
-
-
-class Eviction(IntEnum):
-    """When a shard's datastore has had a policy that evicts keys."""
-
-    NEVER = 0
-    EARLIER = 1
-    NOW = 2
-
-
-def eviction_of(copy: LocalCopy) -> Eviction:
-    if copy.datastore.evicts or not copy.datastore.can_keep_all_keys:
-        return Eviction.NOW
-    return Eviction.EARLIER if copy.ballot.may_have_evicted else Eviction.NEVER
-
-
-def evicts_more(source: RemoteStatus | None, copy: LocalCopy) -> bool:
-    return source is not None and source.eviction > eviction_of(copy)
+from dynomite_mp.replication.log.renewals import LATEST_MS
+from dynomite_mp.replication.log.saved_values import set_aside_expired, set_aside_values
 
 
 def chosen(
@@ -66,7 +49,21 @@ def chosen(
         forgotten = (place_of(one) for one, last in page.values.floor.items() if last > mine.get(one, 0))
         third = next((place for place in forgotten if place != page.place and place in shippers), 0)
         suppliers = {key: place for key, place in found.items() if place} | dict.fromkeys(sorted(unwritten), third)
+    elif page.has_history and (until_ms := _expired_until_ms(env, copy, shippers[page.place], positions.place)):
+        values = (value for _, value, marks in rows if not Marks.unpacked(marks).has_overwrite(mine))
+        yield from set_aside_expired(env, copy, [write for value in values for write in value], until_ms)
     return page._replace(values=page.values._replace(rows=rows)), suppliers
+
+
+def _expired_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: int) -> int:
+    """Return the latest deadline that may have passed early at the source, or 0. Its status does not say how far its
+    clock was ahead before it was corrected."""
+    if source.status is None or env.limits.is_cache or copy.datastore.evicts or copy.datastore.flush_rules:
+        return 0
+    if source.status.origins.get(slot(Slot.EXPIRED), 0) > source.status.origins.get(slot(Slot.EXPIRED, place), 0):
+        return LATEST_MS
+    ahead_ms = -env.clock_skews_us().get(source.target.leader, 0) // 1000
+    return env.wall_ms() + ahead_ms if ahead_ms > 0 else 0
 
 
 class _Thirds:

@@ -13,6 +13,7 @@ from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.awaited_writes import awaited_keys, is_indexed
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
+from dynomite_mp.replication.datacenters.evictions import reloads_from
 from dynomite_mp.replication.datacenters.marks import Seen, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
@@ -48,6 +49,7 @@ class Round:
     has_keys: bool | None = None
     is_full: bool = False
     is_portable: bool = False
+    listed: Keys = Keys.EXPIRING  # in Mode.RELOADS
     keeps_keys: bool = False
     """The shard has keys from an earlier source, whose writes these sources are missing."""
     adding: set[int] = field(default_factory=set)
@@ -95,7 +97,7 @@ class Round:
         only_adds = self.mode is Mode.ADDS or (self.sources and self.sources[0].shipper.remote.place in self.adding)
         deletes = self.has_keys and not only_adds
         scans = FULL[: 1 + bool(deletes)] if is_full else ()
-        passes = (Pass(which=Keys.EXPIRING),) if self.mode is Mode.RELOADS else (*scans, CHANGED)
+        passes = (Pass(which=self.listed),) if self.mode is Mode.RELOADS else (*scans, CHANGED)
         self.passes, self.is_full, self.cursor, self.fetch = deque(passes), is_full, 0, None
 
     def replaces(self, origin: int, number: int) -> bool:
@@ -277,6 +279,7 @@ def new_round(mode: Mode, sources: Sequence[Shipper], logged: Seen | None, store
     for status in (one.status for one in sources if one.status):
         if mode is Mode.RELOADS or (mode is Mode.ADDS and logged):
             own.notices[slot(Slot.EXPIRED, place_of(status.origin))] = stored[slot(Slot.EXPIRED)]
+            own.listed = Keys.NAMES if reloads_from(stored, place_of(status.origin)) else Keys.EXPIRING
         else:
             own.notices |= notices_of(status, stored)
     return own

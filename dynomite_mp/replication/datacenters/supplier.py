@@ -90,10 +90,11 @@ class Supplier:
             scan.slices += 1
             if scan.slices % SLICES_PER_PAGE:  # otherwise an empty page shows the progress
                 return
-        keys = [] if fetch.which == Keys.EXPIRING else list(found)
+        only_lists = fetch.which in (Keys.EXPIRING, Keys.NAMES)
+        keys = [] if only_lists else list(found)
         ahead_ms = env.clock_skews_us().get(scan.member, 0) // 1000 if copy.datastore.counts_by_node_clock else 0
         writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms() - ahead_ms)
-        checks = by_first_key((yield from self._field_checks(list(found))) if fetch.which == Keys.EXPIRING else ())
+        checks = by_first_key((yield from self._field_checks(list(found))) if only_lists else ())
         yield from copy.datastore.verify()
         if jumps != env.clock_jumps:  # the datastore may have taken keys for expired that are not
             return
@@ -110,7 +111,7 @@ class Supplier:
                 found[key].request, found[key].supplier = found[key].request or last, supplier
         unmarked, values = Marks(), by_first_key(writes).items()
         rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
-        rows += [(key, checks.get(key, []), b"") for key in found] if fetch.which == Keys.EXPIRING else ()
+        rows += [(key, checks.get(key, []), b"") for key in found] if only_lists else ()
         seen = positions.now(fetch.place)
         floor = positions.floor(fetch.place) | {one: last for one, last in seen.items() if is_base(last)}
         moves = moves_in(copy.origins) | positions.flushes_in(copy.origins, fetch.place)

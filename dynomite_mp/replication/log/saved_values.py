@@ -72,8 +72,19 @@ def set_aside_missing(env: Environment, copy: LocalCopy, page: Values, *, doubts
         yield from _set_aside_hashes(env, copy, by_first_key(existing(datastore, page.writes)))
     if keys := deleted_by(datastore, page.writes):
         keys = keys if is_filling else (yield from datastore.expiring(keys, LATEST_MS))
-        after_ms = env.wall_ms() + 2 * env.limits.skew_ms
-        yield from set_aside_values(env, copy, keys, are_conflicts=True, after_ms=after_ms)
+        yield from _set_aside_living(env, copy, keys)
+
+
+def set_aside_expired(env: Environment, copy: LocalCopy, values: Sequence[Write], until_ms: int) -> Job[None]:
+    """Keep the keys and hashes that a source with these values may have lost, because its clock has shown that time."""
+    yield from _set_aside_hashes(env, copy, by_first_key(existing(copy.datastore, values)))
+    if keys := deleted_by(copy.datastore, values):
+        yield from _set_aside_living(env, copy, (yield from copy.datastore.expiring(keys, until_ms)))
+
+
+def _set_aside_living(env: Environment, copy: LocalCopy, keys: list[bytes]) -> Job[None]:
+    """Leave out the values that are about to expire anyway."""
+    return set_aside_values(env, copy, keys, are_conflicts=True, after_ms=env.wall_ms() + 2 * env.limits.skew_ms)
 
 
 def _set_aside_hashes(env: Environment, copy: LocalCopy, theirs: Mapping[bytes, Sequence[Write]]) -> Job[None]:

@@ -23,6 +23,7 @@ from dynomite_mp.protocol.log.entries import RESERVED, Position
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.datacenters.copied_part import has_part_of_keys
+from dynomite_mp.replication.datacenters.evictions import has_evicted
 from dynomite_mp.replication.log.later_logs import ADVICE, PROBLEM, LaterPositions
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import CLOCK_NOTE_MS
@@ -237,7 +238,7 @@ class LocalSteps:
 
     @property
     def may_have_evicted(self) -> bool:
-        return any(one.copy.ballot.may_have_evicted for one in self._replicas)
+        return any(has_evicted(one.copy) for one in self._replicas)
 
     @property
     def has_part_of_keys(self) -> bool:
@@ -423,8 +424,15 @@ class LocalSteps:
         copies, datacenter = intake.positions(), cluster_map.participants[self._store.stored.id].dc
         if copies is None or not all(next_logs.is_settled(replica, lost) for replica in self._replicas):
             return None
+        if self._clock_obstacle(cluster_map):
+            return None
         own = [(f"{datacenter}/{one.shard.name}", (one.copy.log.term, one.copy.log.last)) for one in self._replicas]
         return [*own, *copies]
+
+    def _clock_obstacle(self, cluster_map: ClusterMap) -> str:
+        skews_us = self._host.log.clock_skews_us() if self._host.log is not None and not self._limits.is_cache else {}
+        slower = next_logs.slower_giver(cluster_map, self._store.stored.id, skews_us)
+        return f"its clock is ahead of that of {slower.address}; set the clocks" if slower else ""
 
     def _waits_for(self, cluster_map: ClusterMap) -> str:
         """Return what this node waits for before a pause. A pause is short only if every log is nearly up to date, and
@@ -440,7 +448,7 @@ class LocalSteps:
                 return replica.trouble or f"its replica of shard {name} is not in sync"
             if isinstance(role, Leader) and (behind := next_logs.lagging(role, lost, self._limits.silence_ms)):
                 return f"{behind} is behind in shard {name}"
-        if waits_for := self._intake.waits_for(self._now_ms):
+        if waits_for := self._clock_obstacle(cluster_map) or self._intake.waits_for(self._now_ms):
             waits_for = self._store_trouble or waits_for
             return f"{waits_for} (attempt {self._failures + 1}: {self._trouble})" if self._failures else waits_for
         address = self._host.unconnected()

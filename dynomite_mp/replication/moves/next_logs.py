@@ -33,7 +33,7 @@ from dynomite_mp.replication.log.replica import Replica
 from dynomite_mp.replication.log.shards import Shard, datacenter_of
 from dynomite_mp.replication.log.stored_state import FORMAT, Ballot, Record
 from dynomite_mp.replication.moves.answers import is_exact
-from dynomite_mp.replication.moves.cluster_map import ClusterMap
+from dynomite_mp.replication.moves.cluster_map import ClusterMap, MapNode
 from dynomite_mp.replication.moves.ranges import Ranges, common, union, without
 
 REMOTE_LAGS: Final = 2  # another datacenter may lag so many times longer than a follower
@@ -50,6 +50,17 @@ def is_settled(replica: Replica, lost: Collection[str]) -> bool:
     if not copy.datastore.flush_rules and any(one.status and awaits_keys(one.status, copy.origins) for one in shippers):
         return False  # the next log would not know that keys have expired early
     return all(_follows(leader, one) and one.confirmed >= copy.log.last for one in shippers)
+
+
+def slower_giver(cluster_map: ClusterMap, me: str, skews_us: Mapping[str, int]) -> MapNode | None:
+    """Return a node that would delete keys which this one keeps, and may have expired early. No majority can tell
+    whose clock is right, because that node may have the last copy."""
+    before, after = cluster_map.layout, cluster_map.next_layout
+    for one in (one for member, one in before.ids.items() if skews_us.get(member, 0) > 0):
+        given = without(before.ranges_of(one), after.ranges_of(one))
+        if one not in cluster_map.lost and common(given, after.ranges_of(me)):
+            return before.nodes[one]
+    return None
 
 
 def _follows(leader: Leader, shipper: Shipper) -> bool:

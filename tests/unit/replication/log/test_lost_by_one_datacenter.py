@@ -5,6 +5,7 @@ import copy
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.datacenters.evictions import has_evicted
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Transaction
 from tests.sim.log import mixed_eviction
@@ -14,6 +15,7 @@ from tests.sim.log.expiring_fields import state_of
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import conflicts_in, stored
 from tests.sim.log.store_commands import Keys
+from tests.sim.log.world import World
 from tests.unit.replication.log.test_catch_up import write
 from tests.unit.replication.log.test_deferrals import LOG, overflow
 
@@ -281,6 +283,58 @@ def test_the_survivors_get_the_writes_of_a_lost_datacenter_that_a_cache_has_evic
         third.start()
     world.run(8)
     assert [stored(one, key) for one in (late, third) for key in ("count", "new")] == [b"101", b"v"] * 2
+
+
+@pytest.mark.parametrize("racks", [1, 3])
+def test_a_datacenter_reloads_its_keys_when_it_no_longer_evicts(racks):
+    world = World(1, racks, remote=[(1, 1)], delay_ms=10)
+    *caches, writer = world.machines.values()
+    for one in caches:
+        one.store.evicts = True
+    world.start()
+    settle_all(world)
+    write(writer, *(f"SET {key} v" for key in KEYS))
+    world.run(3)
+    heal = partition(world, [writer.member])
+    for one in caches:
+        for key in KEYS:
+            one.store.evict(key.encode())
+    call(caches[0], "SET", KEYS[0], "w")
+    call(caches[0], "DEL", KEYS[0])
+    for one in caches:
+        one.kill()
+        one.store.evicts = False
+        one.start()
+        world.run(4)
+    copies = [replica.copy for one in caches for replica in one.node.replicas.values()]
+    assert all(map(has_evicted, copies))
+    heal()
+    assert world.run(20, lambda: not any(map(has_evicted, copies)))
+    settle_all(world)
+    for one in (*caches, writer):
+        assert [stored(one, key) for key in KEYS] == [None] + [b"v"] * len(KEYS[1:])
+
+
+@pytest.mark.parametrize("is_corrected", [True, False])
+def test_a_copy_of_all_keys_sets_aside_those_that_have_expired_early_at_its_source(is_corrected):
+    world, source, writer = datacenters(limits=LOG)
+    write(writer, "SET expiring v PX 100000", "SET deleted v")
+    world.run(3)
+    heal = partition(world, [writer.member])
+    source.clock_offset_us = 120_000_000
+    source.store.execute([b"SCAN", b"0"], source.wall_us() // 1000)  # Redis expires keys in the background
+    world.run(3)
+    source.clock_offset_us *= not is_corrected
+    world.run(2)
+    write(source, "DEL deleted")
+    overflow_table(source)
+    heal()
+    world.run(10)
+    source.clock_offset_us = 0
+    world.run(5)
+    settle_all(world)
+    assert stored(writer, "deleted") is None and b"deleted" not in conflicts_in(world)
+    assert stored(writer, "expiring") is None and b"expiring" in conflicts_in(world)
 
 
 @pytest.mark.parametrize("seed", [15, 18])
