@@ -151,7 +151,7 @@ class RemoteStatus(NamedTuple):
     """It sends entries only to a shard that has this position in its log. None: it supplies no catch-up."""
     catching_up: int = CatchingUp.NO
     eviction: int = 0
-    """See replication.datacenters.evictions."""
+    """See replication.datacenters.reloads."""
 
     @property
     def supplies(self) -> bool:

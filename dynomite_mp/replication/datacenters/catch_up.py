@@ -10,7 +10,7 @@
     another catch-up has passed over the source's entries  the keys whose values it has asked for
     a wrong clock has expired keys at all replicas         the missing keys with deadlines, from each datacenter
     a cache has lost its items, and has kept its log       the missing keys, from each datacenter
-    the shard no longer evicts; see evictions.py           the same
+    the shard or its source has lost keys; see reloads.py  the same
 
 An origin that has gone may have left two things at one shard only: values from an unfinished catch-up, and keys whose
 whole values it was asked for. So that shard asks the others to look at its changed keys.
@@ -37,7 +37,7 @@ from typing import Final
 
 from dynomite_mp.datastore.interface import Executor, Job
 from dynomite_mp.protocol.log.messages import CatchingUp, Decide, RemoteFetch, RemoteStatus, RemoteValues
-from dynomite_mp.replication.datacenters import evictions, old_keys, rollbacks, rounds
+from dynomite_mp.replication.datacenters import old_keys, reloads, rollbacks, rounds
 from dynomite_mp.replication.datacenters.chosen_sides import ChosenSides
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.fill_sources import FillSources, Sources
@@ -340,7 +340,7 @@ class CatchUp:
             self._chosen.prepare(self._round, is_repeated=is_repeated)
 
     def new_origins(self) -> dict[int, int]:
-        """Return the origins of a notice, of an eviction, of an interrupted full sync, or of its end by an order."""
+        """Return the origins of a notice, of a reload, of an interrupted full sync, or of its end by an order."""
         origins = self._copy.origins
         if self._has_lost_source:
             return {FILL: origins.get(FILL, 0) + 1, slot(Slot.COPIED): 1}
@@ -353,7 +353,7 @@ class CatchUp:
         left, self._left = {one: clock for one, clock in self._left.items() if clock > origins.get(one, 0)}, {}
         if left:
             return {**left, NOTICE: self._copy.log.number_of(self._copy.log.last + 1)}
-        return {} if self.is_filling else evictions.next_step(self._copy, self._shippers)
+        return {} if self.is_filling or self._round else reloads.next_step(self._copy, self._shippers)
 
     # ---- asking
 

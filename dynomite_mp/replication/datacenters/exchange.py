@@ -32,7 +32,7 @@ from dynomite_mp.protocol.log.entries import (
 from dynomite_mp.protocol.log.messages import AWAIT, CatchingUp, RemoteFetch, RemoteStatus, RemoteValues, Replies
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.protocol.log.records import Asked, Request
-from dynomite_mp.replication.datacenters import evictions, page_rows, rollbacks
+from dynomite_mp.replication.datacenters import page_rows, reloads, rollbacks
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
 from dynomite_mp.replication.datacenters.catch_up import MEET_SILENCES, CatchUp
 from dynomite_mp.replication.datacenters.copied_pages import CopiedPage
@@ -173,7 +173,7 @@ class Peering:
         origins = {origin: number for origin, number in self._copy.origins.items() if origin > RESET}
         origins |= self._received.origins
         reaches_all = all(one.status for one in self.shippers) and not self._may_miss_writes
-        states = self._positions.first, self.catch_up.state, evictions.eviction_of(self._copy)
+        states = self._positions.first, self.catch_up.state, reloads.eviction_of(self._copy)
         is_behind = self.is_behind or self.catch_up.gives_up_writes  # the copy could overflow the table, and undo more
         sent = self._copy.log.number_of(self.last_sent)
         return RemoteStatus(self.origin, origins, self.is_filling, reaches_all, sent, is_behind, *states)
@@ -446,7 +446,7 @@ class Peering:
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
-        arrivals.sender_status, arrivals.sender_evicts = sender.status, evictions.evicts_more(sender.status, self._copy)
+        arrivals.sender_status, arrivals.sender_evicts = sender.status, reloads.evicts_more(sender.status, self._copy)
         if (forks := self.catch_up.forks) and not self.catch_up.has_supplied(sender):
             arrivals.doubted |= yield from rollbacks.doubted_keys(self._copy, self._positions, forks, writes)
         if page is None:

@@ -16,10 +16,10 @@ from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters import old_keys
 from dynomite_mp.replication.datacenters.copied_part import CopiedPart, floors_beyond, has_part_of_keys
 from dynomite_mp.replication.datacenters.copied_values import Mode
-from dynomite_mp.replication.datacenters.evictions import evicts_more
 from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.origins import Slot, Sync, remote_origins, slot, sync_of
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.reloads import evicts_more
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis

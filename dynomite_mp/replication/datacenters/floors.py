@@ -20,10 +20,10 @@ against a source with a lower floor, because the marks of the copied values show
 from collections.abc import Mapping, Sequence
 from functools import reduce
 
-from dynomite_mp.replication.datacenters.evictions import evicts_more
 from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import UNNAMED_CLOCK, UNNAMED_SEQ, Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.reloads import evicts_more
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis

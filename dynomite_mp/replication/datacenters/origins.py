@@ -72,7 +72,7 @@ class Slot(IntEnum):
     UNCLEAN = 27  # the entry behind which such a leader has begun after an unclean election
     SERVED = 28  # of an own origin: its last entry with writes before the shard began a full sync; see copied_part.py
     CHOSEN = 29  # of an own origin, a source's origin and a field: see chosen_sides.py
-    EVICTED = 30  # alone, with 1 and with 2: see evictions.py
+    EVICTED = 30  # alone, and with 1 to 3: see reloads.py
 
 
 class Sync(IntEnum):

@@ -16,16 +16,15 @@ A key that stays then returns to the source too.
 from collections.abc import Mapping
 
 from dynomite_mp.datastore.interface import Datastore, Job
+from dynomite_mp.replication.datacenters import reloads
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
-from dynomite_mp.replication.datacenters.evictions import evicts_more
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, covers
-from dynomite_mp.replication.datacenters.origins import Slot, place_of, slot
+from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.repeats import is_removal
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.renewals import LATEST_MS
 from dynomite_mp.replication.log.saved_values import set_aside_expired, set_aside_values
 
 
@@ -33,11 +32,12 @@ def chosen(
     env: Environment, copy: LocalCopy, page: Page, positions: Positions, shippers: Mapping[int, Shipper]
 ) -> Job[tuple[Page, dict[bytes, int]]]:
     """Return the page with those rows, and the place that has the value of each evicted key. 0: this shard has it."""
-    rows, mine, suppliers = page.values.rows, page.mine, dict[bytes, int]()
+    rows, mine, source, suppliers = page.values.rows, page.mine, shippers[page.place], dict[bytes, int]()
+    page = page._replace(origins=page.origins | reloads.of_page(env, copy, page, source, positions.place))
     if page.mode in (Mode.ADDS, Mode.RELOADS):
         missing = yield from _missing(copy.datastore, page)
         rows = [row for row in rows if row[0] in missing]
-    elif page.mode is Mode.MERGES and evicts_more(shippers[page.place].status, copy):
+    elif page.mode is Mode.MERGES and reloads.evicts_more(source.status, copy):
         removed = {key: Marks.unpacked(marks) for key, value, marks in rows if is_removal(copy.datastore, value)}
         thirds = _Thirds(copy, page, positions, shippers)
         found = {key: thirds.supplier(key, marks.known_beyond(mine)) for key, marks in removed.items()}
@@ -49,21 +49,10 @@ def chosen(
         forgotten = (place_of(one) for one, last in page.values.floor.items() if last > mine.get(one, 0))
         third = next((place for place in forgotten if place != page.place and place in shippers), 0)
         suppliers = {key: place for key, place in found.items() if place} | dict.fromkeys(sorted(unwritten), third)
-    elif page.has_history and (until_ms := _expired_until_ms(env, copy, shippers[page.place], positions.place)):
+    elif page.has_history and (until_ms := reloads.expired_until_ms(env, copy, source, positions.place)):
         values = (value for _, value, marks in rows if not Marks.unpacked(marks).has_overwrite(mine))
         yield from set_aside_expired(env, copy, [write for value in values for write in value], until_ms)
     return page._replace(values=page.values._replace(rows=rows)), suppliers
-
-
-def _expired_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: int) -> int:
-    """Return the latest deadline that may have passed early at the source, or 0. Its status does not say how far its
-    clock was ahead before it was corrected."""
-    if source.status is None or env.limits.is_cache or copy.datastore.evicts or copy.datastore.flush_rules:
-        return 0
-    if source.status.origins.get(slot(Slot.EXPIRED), 0) > source.status.origins.get(slot(Slot.EXPIRED, place), 0):
-        return LATEST_MS
-    ahead_ms = -env.clock_skews_us().get(source.target.leader, 0) // 1000
-    return env.wall_ms() + ahead_ms if ahead_ms > 0 else 0
 
 
 class _Thirds:
@@ -72,7 +61,7 @@ class _Thirds:
     def __init__(self, copy: LocalCopy, page: Page, positions: Positions, shippers: Mapping[int, Shipper]) -> None:
         self._positions = positions
         self._statuses = {place: one.status for place, one in shippers.items() if place != page.place}
-        whole = {place: own for place, own in self._statuses.items() if own and not evicts_more(own, copy)}
+        whole = {place: own for place, own in self._statuses.items() if own and not reloads.evicts_more(own, copy)}
         self._vectors = {place: positions.shared(place, own.origins, place) for place, own in whole.items()}
 
     def supplier(self, key: bytes, new: Mapping[int, Mark]) -> int:

@@ -13,10 +13,10 @@ from dynomite_mp.replication.copy import FULL, Cursor, Pass
 from dynomite_mp.replication.datacenters.awaited_writes import awaited_keys, is_indexed
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
-from dynomite_mp.replication.datacenters.evictions import reloads_from
 from dynomite_mp.replication.datacenters.marks import Seen, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
+from dynomite_mp.replication.datacenters.reloads import reloads_from
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.datacenters.supplier import PAGE_BYTES, PAGE_KEYS_MOST
 from dynomite_mp.replication.log.entry_log import EntryLog

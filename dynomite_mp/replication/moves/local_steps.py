@@ -23,7 +23,7 @@ from dynomite_mp.protocol.log.entries import RESERVED, Position
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.protocol.log.moves import Declined, Merged, Pull, Pulled, Report, Unmerged
 from dynomite_mp.replication.datacenters.copied_part import has_part_of_keys
-from dynomite_mp.replication.datacenters.evictions import has_evicted
+from dynomite_mp.replication.datacenters.reloads import has_evicted
 from dynomite_mp.replication.log.later_logs import ADVICE, PROBLEM, LaterPositions
 from dynomite_mp.replication.log.leader import Leader
 from dynomite_mp.replication.log.local_copy import CLOCK_NOTE_MS

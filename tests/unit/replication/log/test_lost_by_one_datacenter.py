@@ -5,7 +5,7 @@ import copy
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
-from dynomite_mp.replication.datacenters.evictions import has_evicted
+from dynomite_mp.replication.datacenters.reloads import has_evicted
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Transaction
 from tests.sim.log import mixed_eviction
@@ -335,6 +335,32 @@ def test_a_copy_of_all_keys_sets_aside_those_that_have_expired_early_at_its_sour
     settle_all(world)
     assert stored(writer, "deleted") is None and b"deleted" not in conflicts_in(world)
     assert stored(writer, "expiring") is None and b"expiring" in conflicts_in(world)
+
+
+@pytest.mark.parametrize("loss", ["clock", "eviction"])
+@pytest.mark.parametrize("is_empty", [True, False], ids=["full sync", "catch-up"])
+def test_keys_that_a_source_has_lost_come_from_a_third_datacenter_later(loss, is_empty):
+    world, source, writer, late = datacenters(3)
+    source.store.evicts = loss == "eviction"
+    late.kill()
+    world.run(3)
+    write(writer, *(f"SET {key} v PX 100000" for key in KEYS))
+    world.run(0.5)
+    heal = partition(world, [writer.member])
+    source.clock_offset_us = 120_000_000 * (loss == "clock")
+    for key in KEYS:
+        source.store.keys.delete(key.encode()) if loss == "clock" else source.store.evict(key.encode())
+    if is_empty:
+        DAMAGES["new_disk"](world, late)
+    late.start()
+    world.run(10)
+    late.happen(late._life, late.node.decide, Decide(lost=[writer.member]))
+    world.run(5)
+    assert [stored(late, key) for key in KEYS] == [None] * len(KEYS)
+    source.kill()
+    heal()
+    world.run(10)
+    assert [stored(late, key) for key in KEYS] == [b"v"] * len(KEYS)
 
 
 @pytest.mark.parametrize("seed", [15, 18])
