@@ -8,18 +8,18 @@
 Invariant: an eviction at the source deletes no key that a third datacenter can supply. The key waits for the value of
 a datacenter that evicts less and has its writes, or else for that of its last writer.
 An unreachable supplier may never answer, and the writes may have emptied the key. So the key is then deleted as at the
-source. A deleted value is set aside unless it is overwritten.
+source. A deleted value is set aside unless it is overwritten. So is one that a change of the evicted key replaces.
 A source without marks cannot tell an evicted key from a deleted one, so an operator decides; see floors.py.
 A key that stays then returns to the source too.
 """
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.replication.datacenters import reloads
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.marks import Mark, Marks, covers
-from dynomite_mp.replication.datacenters.origins import place_of
+from dynomite_mp.replication.datacenters.origins import Slot, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.repeats import is_removal
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -44,7 +44,8 @@ def chosen(
         doubted = [key for key, marks in removed.items() if not marks.has_overwrite(mine)]
         unwritten = {key for key in doubted if not removed[key].known_beyond(mine)}
         kept = unwritten | {key for key in doubted if found[key] and shippers[found[key]].status}
-        yield from set_aside_values(env, copy, [key for key in doubted if key not in kept], are_conflicts=True)
+        deleted = [key for key in doubted if key not in kept]
+        yield from set_aside_values(env, copy, deleted + _created_again(copy, page, removed), are_conflicts=True)
         rows = [row for row in rows if row[0] not in kept]
         forgotten = (place_of(one) for one, last in page.values.floor.items() if last > mine.get(one, 0))
         third = next((place for place in forgotten if place != page.place and place in shippers), 0)
@@ -53,6 +54,13 @@ def chosen(
         values = (value for _, value, marks in rows if not Marks.unpacked(marks).has_overwrite(mine))
         yield from set_aside_expired(env, copy, [write for value in values for write in value], until_ms)
     return page._replace(values=page.values._replace(rows=rows)), suppliers
+
+
+def _created_again(copy: LocalCopy, page: Page, removed: Container[bytes]) -> list[bytes]:
+    """Return the keys that a new write, such as HSET, has found missing at the source."""
+    merged_us = copy.origins.get(slot(Slot.CLOCK, page.origin), 0)
+    marked = ((key, Marks.unpacked(marks)) for key, _, marks in page.values.rows if key not in removed)
+    return [key for key, one in marked if one.complete_since > merged_us and one.known_beyond(page.mine)]
 
 
 class _Thirds:

@@ -363,6 +363,22 @@ def test_keys_that_a_source_has_lost_come_from_a_third_datacenter_later(loss, is
     assert [stored(late, key) for key in KEYS] == [b"v"] * len(KEYS)
 
 
+def test_a_value_is_set_aside_if_a_cache_has_evicted_it_and_then_changed_it():
+    world, cache, late = datacenters(limits=LOG)
+    cache.store.evicts = True
+    write(late, "RPUSH evicted a", "RPUSH whole a")
+    world.run(3)
+    heal = partition(world, [late.member])
+    world.run(2.2)
+    cache.store.evict(b"evicted")
+    write(cache, "RPUSH evicted b", "RPUSH whole b", "RPUSH new b")
+    overflow(cache)
+    heal()
+    world.run(8)
+    assert [stored(late, key) for key in ("evicted", "whole", "new")] == [[b"b"], [b"a", b"b"], [b"b"]]
+    assert [key in conflicts_in(world) for key in (b"evicted", b"whole", b"new")] == [True, False, False]
+
+
 @pytest.mark.parametrize("seed", [15, 18])
 def test_a_cache_gets_the_value_whose_removal_the_others_have_ignored(seed):
     assert mixed_eviction.problems_of(seed) == []
