@@ -18,6 +18,7 @@ with the latest of those writes is asked for its whole value:
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key;
                                                       a needed value is sent after all if that writer has not answered
     a cache sends a missing key unasked               SENT_VALUE in return (see page_rows.py)
+    so does a sender whose clock is or was ahead      it is ignored if the key may have expired only there
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
@@ -60,7 +61,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters import repeats
+from dynomite_mp.replication.datacenters import reloads, repeats
 from dynomite_mp.replication.datacenters.doubted_values import has_lost_entries, has_unclaimed_copies
 from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value, sent_lifetime
 from dynomite_mp.replication.datacenters.marks import (
@@ -78,14 +79,14 @@ from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Sync, place_of, remote_origins
-from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, by_first_key, sent_value, wanted
+from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, Shipper, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.ports import Host
 
 OFFERED_BYTES: Final = 4096
 WRITES_READ_PER_PAUSE: Final = 5000
@@ -102,10 +103,11 @@ class Arrivals:
     merged entry."""
 
     def __init__(
-        self, copy: LocalCopy, history: MergeHistory, own: int, host: Host, absent: Collection[int], supplied: int,
-        clock: EntryClock, seen_by: Mapping[int, Seen], *, is_filling: bool,
+        self, copy: LocalCopy, history: MergeHistory, own: int, env: Environment, absent: Collection[int],
+        supplied: int, clock: EntryClock, seen_by: Mapping[int, Seen], *, is_filling: bool,
     ) -> None:  # fmt: skip
         self._absent, self._missing, self._origins, window = absent, copy.missing, copy.origins, history.window
+        self._env, self._copy, host = env, copy, env.host
         self._datastore, self._window, self._own, self._host = copy.datastore, window, own, host
         self._is_filling, self._is_copying, self._supplied, self._seen_by = is_filling, False, supplied, seen_by
         stored, now_ms = (copy.datastore, copy.missing), host.wall_us() // 1000
@@ -115,12 +117,16 @@ class Arrivals:
         self._values: dict[bytes, bool] = {}  # the keys whose whole values were written, and whether only if absent
         self._stale = StaleValues(copy.missing, self._merger, absent)
         self._sender: Arrived | None = None
-        self.sender_status: RemoteStatus | None = None
-        self.sender_evicts = False  # and this shard does so less; see page_rows.py
+        self.source: Shipper | None = None  # of the entries
+        self._early: set[bytes] = set()  # the sent keys that may have expired only there
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
         self._contains: dict[bytes, Seen] = {}  # the vectors of the taken values, which the window does not have yet
         self._unordered = Unordered(copy.datastore.flush_rules, window, self._marks, own, clock)
+
+    @property
+    def _status(self) -> RemoteStatus | None:
+        return self.source.status if self.source else None
 
     @property
     def _now_us(self) -> int:
@@ -133,6 +139,8 @@ class Arrivals:
         operations, values = list[Merged](), list[Merged]()
         for time, writes in runs:
             entry.time = time
+            if sent := [write[KEYS][0] for write in writes if write[KIND] == SENT_VALUE]:
+                yield from self._find_early(sent)
             yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
             if merged := self._merge_run(entry, writes, values, has_marks=bool(marks)):
                 operations.append((merged, time, b"", FROM_REMOTE))
@@ -157,10 +165,10 @@ class Arrivals:
         for whole in writes:
             if whole[KIND] == SENT_VALUE:
                 key, fields = whole[KEYS][0], unpack(whole[EXPECTED])
-                if self._may_be_evicted(entry, key, fields):
-                    self._take_value_request(entry, key, place_of(self._own), False, WHOLE)  # so that both end equal
-                else:
+                if not self._may_be_lost(entry, key, fields):
                     values += self._take_value(entry, key, fields)
+                elif key not in self._early:  # an early one returns to its sender with that one's reload
+                    self._take_value_request(entry, key, place_of(self._own), False, WHOLE)
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
             elif has_marks and any(self._is_marked(entry, key) for key in whole[KEYS]):
@@ -248,10 +256,17 @@ class Arrivals:
             needed, before = self.to_send.get(key, (False, OFFER))
             self.to_send[key] = needed or is_needed, max(before, form)
 
-    def _may_be_evicted(self, entry: Arrived, key: bytes, fields: SentValue) -> bool:
-        """Return whether an evicting sender says unasked that the key is missing. Its deletions arrive as writes."""
+    def _find_early(self, keys: Sequence[bytes]) -> Job[None]:
+        assert self.source is not None
+        if until_ms := reloads.expired_until_ms(self._env, self._copy, self.source, place_of(self._own)):
+            self._early.update((yield from self._datastore.expiring(keys, until_ms)))
+
+    def _may_be_lost(self, entry: Arrived, key: bytes, fields: SentValue) -> bool:
+        """Return whether the sender says unasked that the key is missing, and may have evicted it or expired it early.
+        Its deletions arrive as writes."""
         _, writes, _, _ = fields
-        if not (self.sender_evicts and repeats.is_removal(self._datastore, writes)):
+        is_doubted = key in self._early or reloads.evicts_more(self._status, self._copy)
+        if not (is_doubted and repeats.is_removal(self._datastore, writes)):
             return False
         window = self._window.keys.get(key) or KeyWindow()
         return not (self._missing.supplier_of(key) == entry.place or window.has_asked_in_vain(entry.place, UNLIMITED))
@@ -339,7 +354,7 @@ class Arrivals:
     def _may_get(self, missing: Sequence[Mark]) -> bool:
         """Return whether the sender is missing writes that its next value may have. A sender that waits for an operator
         gets no writes of unknown keys. Its later catch-up compares all keys, and sends the results."""
-        is_waiting = self.sender_status is not None and self.sender_status.catching_up == CatchingUp.WAITS
+        is_waiting = self._status is not None and self._status.catching_up == CatchingUp.WAITS
         return bool(missing) and not (is_waiting and any(not one.clock for one in missing))
 
     # ---- after the transaction

@@ -419,7 +419,7 @@ class Peering:
     def _new_arrivals(self, kind: type[A], *, is_filling: bool) -> A:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
         others = self._supplier.last_read, self._entry_clock, self._seen_by
-        return kind(self._copy, self.history, own, self._env.host, absent, *others, is_filling=is_filling)
+        return kind(self._copy, self.history, own, self._env, absent, *others, is_filling=is_filling)
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]
@@ -446,7 +446,7 @@ class Peering:
         orphaned = self.catch_up.orphaned({one: mine.get(one, 0) for one in marked})
         for own in marks.values():  # an unfinished catch-up can leave marks that no vector will ever cover
             own.limit(orphaned)
-        arrivals.sender_status, arrivals.sender_evicts = sender.status, reloads.evicts_more(sender.status, self._copy)
+        arrivals.source = sender
         if (forks := self.catch_up.forks) and not self.catch_up.has_supplied(sender):
             arrivals.doubted |= yield from rollbacks.doubted_keys(self._copy, self._positions, forks, writes)
         if page is None:

@@ -379,6 +379,28 @@ def test_a_value_is_set_aside_if_a_cache_has_evicted_it_and_then_changed_it():
     assert [key in conflicts_in(world) for key in (b"evicted", b"whole", b"new")] == [True, False, False]
 
 
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("gap_s", [0, 0.1, 1.2])
+def test_a_datacenter_whose_clock_is_ahead_deletes_no_key_that_the_others_exchange(seed, gap_s):
+    world, ahead, writer, new = datacenters(3, seed=seed)
+    write(writer, "SET k v PX 100000")
+    world.run(1)
+    ahead.clock_offset_us = 120_000_000
+    ahead.store.keys.delete(b"k")
+    world.run(7)
+    new.kill()
+    world.run(0.3)
+    DAMAGES["new_disk"](world, new)
+    heal = partition(world, [writer.member])
+    new.start()
+    world.run(gap_s)
+    heal()
+    world.run(6)
+    assert [stored(one, "k") for one in (writer, new)] == [b"v", b"v"]
+    ahead.clock_offset_us = 0
+    assert world.run(10, lambda: stored(ahead, "k") == b"v")
+
+
 @pytest.mark.parametrize("seed", [15, 18])
 def test_a_cache_gets_the_value_whose_removal_the_others_have_ignored(seed):
     assert mixed_eviction.problems_of(seed) == []
