@@ -342,10 +342,11 @@ class Datastore(Protocol):
     def missing(self, keys: Sequence[bytes]) -> Job[list[bytes]]:
         """Those of the keys that do not exist."""
 
-    def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
+    def expiring(self, keys: Sequence[bytes], until_ms: int, now_ms: int = 0) -> Job[list[bytes]]:
         """At least those of the keys that have a deadline up to that time, of their own or of a field.
 
-        With -1, return those that may have lost fields by an expiry."""
+        With -1, return those that may have lost fields by an expiry. Given the time `now_ms`, a datastore that is no
+        cache returns exactly the keys with such a deadline of their own."""
 
     def functions(self) -> Job[list[Write]]:
         """Writes that load this datastore's function libraries."""

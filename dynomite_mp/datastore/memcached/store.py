@@ -314,7 +314,7 @@ class MemcacheStore:
         replies = yield from self._transactions.peek(keys, b"s")
         return [key for key, reply in zip(keys, replies, strict=True) if reply.startswith(b"EN")]
 
-    def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
+    def expiring(self, keys: Sequence[bytes], until_ms: int, now_ms: int = 0) -> Job[list[bytes]]:
         replies = yield from self._transactions.peek(keys, b"t")
         return [key for key, reply in zip(keys, replies, strict=True) if b" t-1" not in reply]
 

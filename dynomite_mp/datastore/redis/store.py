@@ -341,16 +341,16 @@ class RedisStore:
         replies = yield from self._about_each(b"EXISTS", keys)
         return [key for key, reply in zip(keys, replies, strict=True) if reply == b":0\r\n"]
 
-    def expiring(self, keys: Sequence[bytes], until_ms: int) -> Job[list[bytes]]:
+    def expiring(self, keys: Sequence[bytes], until_ms: int, now_ms: int = 0) -> Job[list[bytes]]:
         """Any hash may have fields with deadlines, if the datastore has that feature and does not count none."""
         steps = [(0, request(b"HPTTL", RESERVED, b"FIELDS", 1, b"f")), (0, request(b"INFO", b"keyspace"))]
         feature, sizes = yield from self._transactions.one_by_one(steps, 2)
         counts = EXPIRING_HASHES.findall(sizes)
-        has_fields = not is_error(feature) and (until_ms < 0 or not counts or any(map(int, counts)))
+        has_fields = not (now_ms or is_error(feature)) and (until_ms < 0 or not counts or any(map(int, counts)))
         kinds = (yield from self._about_each(b"TYPE", keys)) if has_fields else [b""] * len(keys)
         ends = yield from self._about_each(b"PEXPIRETIME" if self._has_expiretime else b"PTTL", keys)
-        found = zip(keys, kinds, ends, strict=True)
-        return [key for key, kind, end in found if kind == b"+hash\r\n" or 0 <= int(end[1:]) <= until_ms]
+        found, most_ms = zip(keys, kinds, ends, strict=True), until_ms - (0 if self._has_expiretime else now_ms)
+        return [key for key, kind, end in found if kind == b"+hash\r\n" or 0 <= int(end[1:]) <= most_ms]
 
     def _about_each(self, word: bytes, keys: Sequence[bytes]) -> Job[list[bytes]]:
         replies = yield from self._transactions.one_by_one(about_each(word, keys), 2)

@@ -259,7 +259,7 @@ class Arrivals:
     def _find_early(self, keys: Sequence[bytes]) -> Job[None]:
         assert self.source is not None
         if until_ms := reloads.expired_until_ms(self._env, self._copy, self.source, place_of(self._own)):
-            self._early.update((yield from self._datastore.expiring(keys, until_ms)))
+            self._early.update((yield from self._datastore.expiring(keys, until_ms, self._merger.now_ms)))
 
     def _may_be_lost(self, entry: Arrived, key: bytes, fields: SentValue) -> bool:
         """Return whether the sender says unasked that the key is missing, and may have evicted it or expired it early.

@@ -3,7 +3,7 @@
     the source's keys are only added         the keys that are missing here
     keys have expired early, or are evicted  the same, and the hashes that are missing a field with a deadline
     the source evicts, and the shard less    all, except a missing key without a known write, or whose supplier answers
-    a wrong clock has expired keys there     all; the values that the source may have lost are set aside first
+    a wrong clock has expired keys there     all, except a missing key without a new write; lost values are set aside
 
 Invariant: an eviction at the source deletes no key that a third datacenter can supply. The key waits for the value of
 a datacenter that evicts less and has its writes, or else for that of its last writer.
@@ -51,9 +51,21 @@ def chosen(
         third = next((place for place in forgotten if place != page.place and place in shippers), 0)
         suppliers = {key: place for key, place in found.items() if place} | dict.fromkeys(sorted(unwritten), third)
     elif page.has_history and (until_ms := reloads.expired_until_ms(env, copy, source, positions.place)):
+        unwritten = yield from _unwritten_removals(copy.datastore, page, until_ms, env.wall_ms())
+        rows = [row for row in rows if row[0] not in unwritten]
         values = (value for _, value, marks in rows if not Marks.unpacked(marks).has_overwrite(mine))
         yield from set_aside_expired(env, copy, [write for value in values for write in value], until_ms)
     return page._replace(values=page.values._replace(rows=rows)), suppliers
+
+
+def _unwritten_removals(datastore: Datastore, page: Page, until_ms: int, now_ms: int) -> Job[set[bytes]]:
+    """Return the keys with a deadline up to that time that are missing at the source, although this shard has all their
+    writes. The source sends them because it has taken a whole value, or has asked for one."""
+    if page.mode is not Mode.MERGES or not covers(page.mine, page.values.floor):
+        return set()
+    removed = ((key, Marks.unpacked(marks)) for key, value, marks in page.values.rows if is_removal(datastore, value))
+    keys = [key for key, marks in removed if not marks.unseen(page.mine)]
+    return set((yield from datastore.expiring(keys, until_ms, now_ms))) if keys else set()
 
 
 def _created_again(copy: LocalCopy, page: Page, removed: Container[bytes]) -> list[bytes]:

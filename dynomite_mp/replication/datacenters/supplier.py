@@ -29,6 +29,7 @@ from dynomite_mp.replication.pager import PAGE_KEYS_FIRST, next_page_keys
 
 PAGE_KEYS_MOST, PAGE_BYTES = 512, 512 << 10  # the clients of both sides wait for one page
 PAGE_BYTES_MOST = 4 * PAGE_BYTES  # of the values in the datastore's memory
+LISTS = Keys.EXPIRING, Keys.NAMES  # their pages have no values
 SLICES_PER_PAGE = 8  # of the index; the receiver allows only a few pages in each round trip
 
 
@@ -90,7 +91,7 @@ class Supplier:
             scan.slices += 1
             if scan.slices % SLICES_PER_PAGE:  # otherwise an empty page shows the progress
                 return
-        only_lists = fetch.which in (Keys.EXPIRING, Keys.NAMES)
+        only_lists = fetch.which in LISTS
         keys = [] if only_lists else list(found)
         ahead_ms = env.clock_skews_us().get(scan.member, 0) // 1000 if copy.datastore.counts_by_node_clock else 0
         writes: list[Write] = yield from copy.datastore.values(keys, fetch.is_portable, env.wall_ms() - ahead_ms)
@@ -163,8 +164,19 @@ class Supplier:
             after, keys = yield from self._copy.datastore.scan(cursor, scan.page_keys)
         if keys and fetch.which == Keys.EXPIRING:
             keys = yield from self._copy.datastore.expiring(keys, UNLIMITED)
+        if keys and fetch.which in LISTS:
+            keys = yield from self._living(keys, scan.member)
         known = positions.marks_of(keys)
         return after or None, {key: positions.restrict(fetch.place, known.get(key, Marks())) for key in keys}
+
+    def _living(self, keys: Sequence[bytes], member: str) -> Job[Sequence[bytes]]:
+        """Leave out the keys that would expire at once by that receiver's clock. Their marks there would claim a value
+        that it does not have. It reloads them when its clock is set."""
+        if (ahead_ms := -self._env.clock_skews_us().get(member, 0) // 1000) <= 0:
+            return keys
+        now_ms = self._env.wall_ms()
+        expired = set((yield from self._copy.datastore.expiring(keys, now_ms + ahead_ms, now_ms)))
+        return [key for key in keys if key not in expired]
 
     def _asked_keys(self, fetch: RemoteFetch, first: int, values_most: int) -> Job[tuple[int, Sequence[bytes]]]:
         """Return the index at which the next page begins, or 0, and the asked keys that the scan may have missed."""

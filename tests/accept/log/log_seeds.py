@@ -15,6 +15,7 @@ from tests.kit.one_node import Findings
 from tests.sim.log import (
     absent_writers,
     busy_writers,
+    copies_with_deadlines,
     disasters,
     expiring_fields,
     foundings,
@@ -65,6 +66,7 @@ WIDE = {
     "merge_histories": merge_histories.problems_of,
     "merge_matrix": merge_matrix.problems_of,
     "mixed_eviction": mixed_eviction.problems_of,
+    "copies_with_deadlines": copies_with_deadlines.problems_of,
     "mixed_levels": mixed_levels.problems_of,
     "outages": outages.problems_of,
     "overflows": overflows.problems_of,

@@ -8,7 +8,7 @@ from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.datacenters.reloads import has_evicted
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Transaction
-from tests.sim.log import mixed_eviction
+from tests.sim.log import copies_with_deadlines, mixed_eviction
 from tests.sim.log.damages import DAMAGES
 from tests.sim.log.datacenters import call, datacenters, replied, settle_all, settled
 from tests.sim.log.expiring_fields import state_of
@@ -399,6 +399,11 @@ def test_a_datacenter_whose_clock_is_ahead_deletes_no_key_that_the_others_exchan
     assert [stored(one, "k") for one in (writer, new)] == [b"v", b"v"]
     ahead.clock_offset_us = 0
     assert world.run(10, lambda: stored(ahead, "k") == b"v")
+
+
+@pytest.mark.parametrize("seed", [56, 94, 129, 139, 171])
+def test_a_datacenter_whose_clock_is_ahead_costs_the_others_no_key(seed):
+    assert copies_with_deadlines.problems_of(seed) == []
 
 
 @pytest.mark.parametrize("seed", [15, 18])
