@@ -59,19 +59,21 @@ def test_a_shard_that_waits_for_a_value_takes_the_copied_one_before_it_answers_a
     assert [(one.takes, one.sends) for one in verdicts] == [(False, True), (True, True)]
 
 
-def test_a_value_that_is_missing_a_skipped_write_replaces_nothing_and_only_the_asked_shard_answers():
+def test_a_value_that_is_missing_a_skipped_write_replaces_nothing_and_only_a_shard_with_that_write_answers():
     own, source, third = (origin_of(place, 0, {}) for place in (1, 2, 3))
     values = RemoteValues(0, 0, None, {own: 1, source: 9, third: 5}, {source: 7}, 0, {}, ())
     page = Page(2, source, values, Mode.MERGES, {own: 1, source: 3, third: 5}, True, False, {})
 
-    def verdict(asked, *absent):
+    def verdict(asked, *absent, of_third=5):
         marks = {b"k": Marks({own: Mark(1, 1)})}
         entry = Entry(1, 9, 0, [(0, 0, 0, None, [wanted(b"k", (asked, True, WHOLE), Lifetime())], 0)])
         note_marks(entry, 9, marks, lambda _: False)
-        found = judge(page, Marks.unpacked(marks[b"k"].packed), Marks(), KeyWindow(), own, absent)
+        at = page._replace(mine=page.mine | {third: of_third})
+        found = judge(at, Marks.unpacked(marks[b"k"].packed), Marks(), KeyWindow(), own, absent)
         return found.takes, found.sends
 
-    assert [verdict(1), verdict(3), verdict(3, 3)] == [(False, True), (False, False), (False, True)]
+    assert [verdict(1), verdict(3), verdict(3, 3)] == [(False, True)] * 3
+    assert verdict(3, of_third=4) == (False, False)
 
 
 def test_a_mark_of_a_lost_origin_without_a_position_causes_no_endless_requests(monkeypatch):
