@@ -11,6 +11,8 @@ from dynomite_mp.datastore.redis.pieces import RESTORE_JOINED
 from dynomite_mp.datastore.redis.steps import about_each, split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
 from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, MODIFY, Write
+from dynomite_mp.protocol.redis.field_expiry import field_count
+from dynomite_mp.protocol.redis.plain_values import listpack_elements
 from dynomite_mp.protocol.redis.replies import elements_of, is_error
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.transaction_commands import words_in
@@ -62,6 +64,13 @@ def times_left(transactions: Transactions, names: Sequence[bytes]) -> Job[dict[b
     }
 
 
+def _field_count(value: Sequence[Write]) -> int | None:
+    """Return the number of fields of a whole value in either form, or None if it is no hash."""
+    if name_of(value[0]) == b"restore":
+        return field_count(words_in(value[0][COMMAND])[3], listpack_elements)
+    return sum(len(words_in(one[COMMAND])) // 2 - 1 for one in value if name_of(one) == b"hset") or None
+
+
 class PartialValues:
     """See datastore.interface.PartialValues."""
 
@@ -100,6 +109,16 @@ class PartialValues:
         found = yield from times_left(self._transactions, hashes)
         steps = ((name, about_fields(name, list(fields))) for name, fields in found.items() if fields)
         return [(EXPECT, database, (name,), command, b"", 0) for name, (database, command) in steps]
+
+    def expiring_within(self, hashes: Sequence[bytes], most_ms: int) -> Job[list[bytes]]:
+        found = (yield from times_left(self._transactions, hashes)) if hashes else {}
+        return [name for name, fields in found.items() if any(left <= most_ms for left in fields.values())]
+
+    def with_more_fields(self, values: Mapping[bytes, Sequence[Write]]) -> Job[list[bytes]]:
+        counts = {name: count for name, value in values.items() if (count := _field_count(value))}
+        replies = (yield from self._transactions.one_by_one(about_each(b"HLEN", list(counts)), 2)) if counts else []
+        own = (0 if is_error(reply) else int(reply[1:]) for reply in replies)
+        return [name for (name, sent), count in zip(counts.items(), own, strict=True) if count > sent]
 
     def missing(self, checks: Sequence[Write]) -> Job[list[bytes]]:
         replies = yield from self._transactions.one_by_one([(one[DATABASE], one[COMMAND]) for one in checks], 2)

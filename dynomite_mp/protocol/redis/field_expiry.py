@@ -16,6 +16,7 @@ from dynomite_mp.protocol.redis.snapshot import crc64, length_at, string_at
 
 REDIS_VERSION, VALKEY_VERSION = 12, 80  # the first ones with these types; Valkey counts from 80
 REDIS_TABLE, REDIS_LISTPACK, VALKEY_TABLE = 24, 25, 22
+PLAIN_TABLE, PLAIN_LISTPACK = 4, 16  # of hashes without expiries
 FOOTER: Final = struct.Struct("<HQ")
 TIME: Final = struct.Struct("<q")
 
@@ -35,6 +36,17 @@ def has_expiring_fields(dump: bytes) -> bool:
 def valkey_field_count(dump: bytes) -> int:
     """Return the number of fields in a valid payload of Valkey's type, and 0 for any other type."""
     return length_at(dump, 1)[0] if has_expiring_fields(dump) and dump[0] == VALKEY_TABLE else 0
+
+
+def field_count(dump: bytes, listpack_elements: ListpackReader) -> int | None:
+    """Return the number of fields of a hash, with or without expiries. Return None for any other payload."""
+    kind = dump[0] if dump else None
+    at = 1 + TIME.size if kind in (REDIS_TABLE, REDIS_LISTPACK) else 1
+    if kind in (PLAIN_TABLE, REDIS_TABLE, VALKEY_TABLE):
+        return length_at(dump, at)[0]
+    if kind in (PLAIN_LISTPACK, REDIS_LISTPACK):
+        return len(listpack_elements(string_at(dump, at)[0])) // (3 if kind == REDIS_LISTPACK else 2)
+    return None
 
 
 def valkey_deadlines(dump: bytes) -> Iterator[tuple[bytes, int]]:

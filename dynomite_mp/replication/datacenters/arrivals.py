@@ -18,7 +18,7 @@ with the latest of those writes is asked for its whole value:
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key;
                                                       a needed value is sent after all if that writer has not answered
     a cache sends a missing key unasked               SENT_VALUE in return (see page_rows.py)
-    so does a sender whose clock is or was ahead      it is ignored if the key may have expired only there
+    SENT_VALUE may have expired early, unasked        SENT_VALUE in return (see early_expiry.py)
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
     SENT_VALUE has not seen them                      it is ignored; the one that needs it repeats them on top of it
@@ -61,13 +61,14 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
-from dynomite_mp.replication.datacenters import reloads, repeats
+from dynomite_mp.replication.datacenters import early_expiry, reloads, repeats
 from dynomite_mp.replication.datacenters.doubted_values import has_lost_entries, has_unclaimed_copies
 from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value, sent_lifetime
 from dynomite_mp.replication.datacenters.marks import (
     WANTED_FORM,
     WANTED_IS_NEEDED,
     WANTED_LIFETIME,
+    WANTED_PLACE,
     Mark,
     Marks,
     Seen,
@@ -118,7 +119,7 @@ class Arrivals:
         self._stale = StaleValues(copy.missing, self._merger, absent)
         self._sender: Arrived | None = None
         self.source: Shipper | None = None  # of the entries
-        self._early: set[bytes] = set()  # the sent keys that may have expired only there
+        self._early: set[bytes] = set()  # see early_expiry.incomplete
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._marks: dict[bytes, Marks] = {}
         self._contains: dict[bytes, Seen] = {}  # the vectors of the taken values, which the window does not have yet
@@ -139,8 +140,8 @@ class Arrivals:
         operations, values = list[Merged](), list[Merged]()
         for time, writes in runs:
             entry.time = time
-            if sent := [write[KEYS][0] for write in writes if write[KIND] == SENT_VALUE]:
-                yield from self._find_early(sent)
+            if sent := [write for write in writes if write[KIND] == SENT_VALUE]:
+                yield from self._find_early(entry, sent)
             yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
             if merged := self._merge_run(entry, writes, values, has_marks=bool(marks)):
                 operations.append((merged, time, b"", FROM_REMOTE))
@@ -167,7 +168,7 @@ class Arrivals:
                 key, fields = whole[KEYS][0], unpack(whole[EXPECTED])
                 if not self._may_be_lost(entry, key, fields):
                     values += self._take_value(entry, key, fields)
-                elif key not in self._early:  # an early one returns to its sender with that one's reload
+                else:
                     self._take_value_request(entry, key, place_of(self._own), False, WHOLE)
             elif whole[KIND] == WANTED:
                 self._take_value_request(entry, whole[KEYS][0], *unpack(whole[EXPECTED])[:WANTED_LIFETIME])
@@ -256,20 +257,26 @@ class Arrivals:
             needed, before = self.to_send.get(key, (False, OFFER))
             self.to_send[key] = needed or is_needed, max(before, form)
 
-    def _find_early(self, keys: Sequence[bytes]) -> Job[None]:
+    def _find_early(self, entry: Arrived, sent: Sequence[Write]) -> Job[None]:
         assert self.source is not None
-        if until_ms := reloads.expired_until_ms(self._env, self._copy, self.source, place_of(self._own)):
-            self._early.update((yield from self._datastore.expiring(keys, until_ms, self._merger.now_ms)))
+        until_ms = early_expiry.doubted_until_ms(self._env, self._copy, self.source, place_of(self._own), entry.clock)
+        self._early = set()
+        if until_ms:
+            values = {write[KEYS][0]: value for write in sent if (value := unpack(write[EXPECTED])[1])}
+            self._early = yield from early_expiry.incomplete(self._datastore, values, until_ms, self._merger.now_ms)
 
     def _may_be_lost(self, entry: Arrived, key: bytes, fields: SentValue) -> bool:
-        """Return whether the sender says unasked that the key is missing, and may have evicted it or expired it early.
-        Its deletions arrive as writes."""
+        """Return whether the sender says unasked that the key or some fields are missing, and may have evicted them or
+        expired them early. Its deletions arrive as writes."""
         _, writes, _, _ = fields
-        is_doubted = key in self._early or reloads.evicts_more(self._status, self._copy)
-        if not (is_doubted and repeats.is_removal(self._datastore, writes)):
+        is_evicted = reloads.evicts_more(self._status, self._copy) and repeats.is_removal(self._datastore, writes)
+        if not (is_evicted or key in self._early):
             return False
-        window = self._window.keys.get(key) or KeyWindow()
-        return not (self._missing.supplier_of(key) == entry.place or window.has_asked_in_vain(entry.place, UNLIMITED))
+        window, supplier = self._window.keys.get(key) or KeyWindow(), self._missing.supplier_of(key)
+        if supplier == entry.place or window.has_asked_in_vain(entry.place, UNLIMITED):
+            return False
+        is_asked = self._merger.to_want.get(key, (0,))[WANTED_PLACE] == entry.place
+        return is_evicted or not (is_asked or supplier in self._absent or key in self.doubted)
 
     def _take_value(self, entry: Arrived, key: bytes, fields: SentValue) -> list[Merged]:
         needed_at, writes, contains, age = fields

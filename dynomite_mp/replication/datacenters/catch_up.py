@@ -68,7 +68,7 @@ class CatchUp:
     ) -> None:
         self._env, self._name, self._copy, self._positions = env, shard.name, copy, positions
         self._shippers = {one.remote.place: one for one in shippers}
-        self.floors = Floors(copy, positions, self._shippers)
+        self.floors = Floors(env, copy, positions, self._shippers)
         self._fills = FillSources(env, copy, positions, shippers)
         self._round: Round | None = None
         self._interrupted: Round | None = None  # it goes on if its sources return before any other round begins
@@ -321,7 +321,7 @@ class CatchUp:
         if self._is_outdated and order.leader == self._env.me:
             self._gives_up, self._preferred = True, self._env.datacenter
         elif order.leader == self._env.me and any(one.leader == order.leader for one in stuck.choices):
-            self.floors.keep_evicted(self._blocked)
+            self.floors.keep_lost(self._blocked)
             if self._has_begun_fill:
                 self._fills.accept_part()
             self.reconsider()
@@ -426,6 +426,7 @@ class CatchUp:
         assert own is not None
         if own.has_keys and own.mode is not Mode.RELOADS:
             own.split(fitting)
+            yield from self.floors.check_page(own)
         values = [write for _, writes, _ in own.arrived[own.index].rows for write in writes]
         if not (own.is_portable or (yield from executor.accepts(values))):
             own.is_portable, own.fetch = True, None

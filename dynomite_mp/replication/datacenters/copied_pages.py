@@ -56,7 +56,8 @@ class CopiedPage(Arrivals):
         self._is_copying, plain, merged = True, list[Write](), list[Merged]()
         for key, writes, packed in values.rows:
             if page.mode is Mode.RELOADS:  # the request follows any deletion that the source has yet to merge
-                self._want(self._sender, key, page.place, True, WHOLE)
+                # A key that already waits is missing a write, which only its supplier is known to have.
+                self._want(self._sender, key, self._missing.supplier_of(key) or page.place, True, WHOLE)
                 continue
             if page.is_plain and not (packed or page.has_history):
                 plain += writes

@@ -73,6 +73,8 @@ class Page(NamedTuple):
     sent: set[bytes] | None = None
     """Without history: the keys whose values the shard has sent during this catch-up."""
     deferrals: Deferrals | None = None
+    kept: Collection[bytes] = ()
+    """The shard's values of these keys stay; see early_expiry.py."""
     result: Mapping[int, int] = {}
     """Of the last page: the origins that complete the catch-up."""
 
@@ -111,14 +113,17 @@ class Verdict(NamedTuple):
 
 
 def judge(
-    page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = (), asked: int = 0
-) -> Verdict:
+    page: Page, theirs: Marks, ours: Marks, window: KeyWindow, own: int, absent: Collection[int] = (), asked: int = 0,
+    *, is_kept: bool = False,
+) -> Verdict:  # fmt: skip
     """Decide how to merge a copied value. `ours` are the marks of the writes that `window` does not have, and `own` is
     the shard's origin. `absent` are the places that answer no request. `asked`: the place whose value the key waits
-    for; see missing_values.py."""
+    for; see missing_values.py. `is_kept`: see Page.kept."""
     supplier, seen = theirs.supplier, page.values.seen
     has_result = bool(asked) and not (supplier or is_ahead(page.mine, seen, asked))
     verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
+    if verdict.takes and is_kept:
+        verdict = Verdict(False, verdict.marks, sends=True)
     if supplier not in (0, place_of(own), *absent) and (verdict.takes or is_ahead(seen, page.mine, supplier)):
         return verdict._replace(asks=supplier)
     if supplier and not asked and verdict == Verdict() and page.mode is Mode.MERGES:

@@ -40,7 +40,7 @@ def judge_doubted(
     forked = rollbacks.positions_of_key(page.forks, theirs, page.indexed.get(key, Marks())) if page.forks else {}
     if not forked:
         is_awaited = awaits_later_write(page, key, theirs, own)
-        verdict = judge(page, theirs, ours, window, own, absent, asked)
+        verdict = judge(page, theirs, ours, window, own, absent, asked, is_kept=key in page.kept)
         keeps_own = is_awaited and verdict.takes and verdict.marks is not None
         return Verdict(False, verdict.marks, sends=True, asks=verdict.asks) if keeps_own else verdict
     misses_write = not asked and rollbacks.misses_write(page.forks, theirs, page.indexed.get(key, Marks()))

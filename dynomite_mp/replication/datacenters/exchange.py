@@ -331,12 +331,12 @@ class Peering:
             keys = (key for key, _, _ in values.rows)
             marks = dict((yield from history.look_up(page.place, values.seen, keys, floor, is_page=True)))
         if page.mode is Mode.REPLACES:
-            given_up = self.catch_up.floors.given_up(page.place)
-            for own in marks.values():
-                own.writes = own.known_beyond(given_up)
+            self.catch_up.floors.give_up(page.place, marks.values())
         if page.has_history and (listed := [key for key, _, _ in values.rows] if forks else page.awaited_keys):
             indexed = yield from rollbacks.all_marks(self._copy, self._positions, listed)
             page = page._replace(forks=forks, indexed=indexed)
+        source = self._by_place[page.place], self._positions.place, self.catch_up.floors
+        page = yield from page_rows.with_kept_keys(self._env, self._copy, page, marks, *source)
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(CopiedPage, is_filling=False)

@@ -10,44 +10,76 @@ A value's marks can also have a floor that the shard has not stored, as from its
 later copy of all keys meets such a value, the shard skips the key, and counts that floor too.
 
 A source that evicts may be missing a key for two reasons. So only an operator lets a shard that evicts less merge the
-writes below that source's floor.
+writes below that source's floor. The same holds once a page of a source with a wrong clock would remove a key or
+fields that may have expired only there.
 
 A floor is orphaned if its source loses those writes before the catch-up ends. No vector may ever cover it, but the
 copied values still have the writes. So it counts until all datacenters have fetched those values. It does not count
 against a source with a lower floor, because the marks of the copied values show that they are newer.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce
+from typing import Final
 
-from dynomite_mp.replication.datacenters.marks import Seen, covers, joined
+from dynomite_mp.datastore.interface import Job
+from dynomite_mp.replication.datacenters import early_expiry
+from dynomite_mp.replication.datacenters.copied_values import Mode
+from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import UNNAMED_CLOCK, UNNAMED_SEQ, Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
-from dynomite_mp.replication.datacenters.reloads import evicts_more
+from dynomite_mp.replication.datacenters.reloads import evicts_more, expired_until_ms
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
 from dynomite_mp.replication.log.diagnosis import Choice, Diagnosis
 from dynomite_mp.replication.log.entry_log import UNLIMITED
+from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
+
+SOON_MS: Final = 60_000  # no operator would decide before such a key has expired anyway
 
 
 class Floors:
-    def __init__(self, copy: LocalCopy, positions: Positions, shippers: Mapping[int, Shipper]) -> None:
+    def __init__(self, env: Environment, copy: LocalCopy, positions: Positions, shippers: Mapping[int, Shipper]) -> None:
+        self._env = env
         self._copy = copy
         self._positions = positions
         self._shippers = shippers
         self._reported: dict[int, tuple[object, Seen]] = {}  # by place: the leader, and the floor in its last page
         self._found: dict[int, tuple[Seen, Seen]] = {}  # by place: Deferrals.unnamed of the last catch-up
-        self._keeps_evicted: set[Shipper] = set()  # an operator has given up the deletions below their floors
+        self._keeps_lost: set[Shipper] = set()  # an operator has given up the deletions below their floors
+        self._has_expired: set[Shipper] = set()  # see `check_page`
 
     def note_end(self, own: Round) -> None:
         assert own.ended is not None
         self._found[own.ended.remote.place] = own.deferrals.unnamed if own.deferrals else ({}, {})
         if not (own.logged or (own.deferrals and own.deferrals.has_any)):
-            self._keeps_evicted.discard(own.ended)
+            self._keeps_lost.discard(own.ended)
+            self._has_expired.discard(own.ended)
 
     def note(self, source: Shipper, floor: Seen) -> None:
         self._reported[source.remote.place] = (source.target, source.incarnation), floor
+
+    def check_page(self, own: Round) -> Job[None]:
+        """Block the round's source if its next page is missing something that it has either expired early, or deleted
+        by a write below its floor."""
+        source, values = own.sources[0].shipper, own.arrived[own.index]
+        if own.mode is not Mode.MERGES or not (until_ms := self._expired_until_ms(source)):
+            return
+        self.note(source, values.floor)
+        if self.missing(source):
+            mine = self._positions.now(source.remote.place)
+            rows = {key: value for key, value, marks in values.rows if not Marks.unpacked(marks).known_beyond(mine)}
+            datastore, now_ms = self._copy.datastore, self._env.wall_ms()
+            keys = yield from early_expiry.incomplete(datastore, rows, until_ms, now_ms)
+            if keys - (yield from early_expiry.expiring(datastore, sorted(keys), now_ms + SOON_MS, now_ms)):
+                self._has_expired.add(source)
+
+    def keeps_lost(self, source: Shipper) -> bool:
+        return source in self._keeps_lost
+
+    def _expired_until_ms(self, source: Shipper) -> int:
+        return expired_until_ms(self._env, self._copy, source, self._positions.place)
 
     def missing(self, source: Shipper) -> Seen:
         """Return the part of a source's floor and copied floors that the shard's positions do not cover."""
@@ -89,30 +121,41 @@ class Floors:
         returned in the marks of a third datacenter's values."""
         return reduce(joined, (floor for floor, _ in self._copied(place)), self._positions.floor(place))
 
+    def give_up(self, place: int, marks: Iterable[Marks]) -> None:
+        """Remove the writes that an operator has given up by choosing that shard."""
+        given_up = self.given_up(place)
+        for own in marks:
+            own.writes = own.known_beyond(given_up)
+
     def diagnosis(self, sources: Sequence[Shipper], datacenter: str, me: str) -> Diagnosis:
         """Say why the shard is blocked by these sources, and what an operator can choose."""
-        evicting = sorted({one.remote.datacenter for one in sources if self._is_blocked_by_eviction(one)})
+        lossy = [one for one in sources if self._is_blocked_by_loss(one)]
         choices = [self._choice_of(one, datacenter) for one in sources]
-        if names := " and ".join(evicting):
-            choices.append(Choice(f"the deletions that {names} has forgotten, and its evicted writes", leader=me))
-            return Diagnosis(f"{names} evicts keys, and no longer knows which keys it has deleted", (), choices)
+        if names := " and ".join(sorted({one.remote.datacenter for one in lossy})):
+            evicts = any(evicts_more(one.status, self._copy) for one in lossy)
+            cause, lost = ("evicts keys", "evicted") if evicts else ("may have expired keys early", "expired")
+            choices.append(Choice(f"the deletions that {names} has forgotten, and its {lost} writes", leader=me))
+            return Diagnosis(f"{names} {cause}, and no longer knows which keys it has deleted", (), choices)
         names = " and ".join(sorted({one.remote.datacenter for one in sources}))
         return Diagnosis(f"it and {names} no longer know which keys they have written since they last met", (), choices)
 
-    def keep_evicted(self, sources: Sequence[Shipper]) -> None:
-        self._keeps_evicted.update([one for one in sources if self._is_blocked_by_eviction(one)])
+    def keep_lost(self, sources: Sequence[Shipper]) -> None:
+        self._keeps_lost.update([one for one in sources if self._is_blocked_by_loss(one)])
 
-    def _is_blocked_by_eviction(self, source: Shipper) -> bool:
+    def _is_blocked_by_loss(self, source: Shipper) -> bool:
         """Return whether that source would not block the shard if it had all its keys."""
         place, status = source.remote.place, source.status
-        if status is None or not self._may_have_evicted(source):
+        if status is None or not self._may_have_lost_keys(source):
             return False
         vector = self._positions.shared(place, status.origins, place)
         return self._can_name_writes(source, {**vector, status.origin: UNLIMITED})
 
-    def _may_have_evicted(self, source: Shipper) -> bool:
-        is_doubted = evicts_more(source.status, self._copy) and source not in self._keeps_evicted
-        return is_doubted and bool(self.missing(source))
+    def _may_have_lost_keys(self, source: Shipper) -> bool:
+        is_doubted = evicts_more(source.status, self._copy) or self._may_have_expired(source)
+        return is_doubted and source not in self._keeps_lost and bool(self.missing(source))
+
+    def _may_have_expired(self, source: Shipper) -> bool:
+        return source in self._has_expired and bool(self._expired_until_ms(source))
 
     def _choice_of(self, source: Shipper, own_datacenter: str) -> Choice:
         """Return what an operator gives up by choosing that shard. This shard's positions go on claiming a third
@@ -123,7 +166,8 @@ class Floors:
         others = {self._shippers[one].remote.datacenter for one in places & self._shippers.keys()} - {name}
         writers = " and ".join([own_datacenter, *sorted(others)])
         evicted = ", and all keys that it has evicted" * evicts_more(source.status, self._copy)
-        return Choice(f"writes of {writers} that {name} lacks{evicted}", leader=source.target.leader)
+        expired = ", and all keys and fields that it has expired early" * self._may_have_expired(source)
+        return Choice(f"writes of {writers} that {name} lacks{evicted or expired}", leader=source.target.leader)
 
     def spread(self) -> dict[int, int]:
         """Return the origins that end the orphaned floors, once all datacenters have fetched the changed keys."""
@@ -135,7 +179,7 @@ class Floors:
 
     def may_merge(self, source: Shipper, vector: Seen) -> bool:
         """Return whether the shard can tell which values of a source with that vector are stale."""
-        return self._can_name_writes(source, vector) and not self._may_have_evicted(source)
+        return self._can_name_writes(source, vector) and not self._may_have_lost_keys(source)
 
     def _can_name_writes(self, source: Shipper, vector: Seen) -> bool:
         place, positions = source.remote.place, self._positions

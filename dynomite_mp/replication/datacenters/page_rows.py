@@ -3,7 +3,7 @@
     the source's keys are only added         the keys that are missing here
     keys have expired early, or are evicted  the same, and the hashes that are missing a field with a deadline
     the source evicts, and the shard less    all, except a missing key without a known write, or whose supplier answers
-    a wrong clock has expired keys there     all, except a missing key without a new write; lost values are set aside
+    a wrong clock has expired keys there     all, except a smaller value without a new write; others are set aside
 
 Invariant: an eviction at the source deletes no key that a third datacenter can supply. The key waits for the value of
 a datacenter that evicts less and has its writes, or else for that of its last writer.
@@ -13,12 +13,14 @@ A source without marks cannot tell an evicted key from a deleted one, so an oper
 A key that stays then returns to the source too.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 
 from dynomite_mp.datastore.interface import Datastore, Job
-from dynomite_mp.replication.datacenters import reloads
+from dynomite_mp.protocol.log.entries import Write
+from dynomite_mp.replication.datacenters import early_expiry, reloads
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
-from dynomite_mp.replication.datacenters.marks import Mark, Marks, covers
+from dynomite_mp.replication.datacenters.floors import Floors
+from dynomite_mp.replication.datacenters.marks import Mark, Marks, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.repeats import is_removal
@@ -50,22 +52,30 @@ def chosen(
         forgotten = (place_of(one) for one, last in page.values.floor.items() if last > mine.get(one, 0))
         third = next((place for place in forgotten if place != page.place and place in shippers), 0)
         suppliers = {key: place for key, place in found.items() if place} | dict.fromkeys(sorted(unwritten), third)
-    elif page.has_history and (until_ms := reloads.expired_until_ms(env, copy, source, positions.place)):
-        unwritten = yield from _unwritten_removals(copy.datastore, page, until_ms, env.wall_ms())
-        rows = [row for row in rows if row[0] not in unwritten]
-        values = (value for _, value, marks in rows if not Marks.unpacked(marks).has_overwrite(mine))
-        yield from set_aside_expired(env, copy, [write for value in values for write in value], until_ms)
     return page._replace(values=page.values._replace(rows=rows)), suppliers
 
 
-def _unwritten_removals(datastore: Datastore, page: Page, until_ms: int, now_ms: int) -> Job[set[bytes]]:
-    """Return the keys with a deadline up to that time that are missing at the source, although this shard has all their
-    writes. The source sends them because it has taken a whole value, or has asked for one."""
-    if page.mode is not Mode.MERGES or not covers(page.mine, page.values.floor):
-        return set()
-    removed = ((key, Marks.unpacked(marks)) for key, value, marks in page.values.rows if is_removal(datastore, value))
-    keys = [key for key, marks in removed if not marks.unseen(page.mine)]
-    return set((yield from datastore.expiring(keys, until_ms, now_ms))) if keys else set()
+def with_kept_keys(
+    env: Environment, copy: LocalCopy, page: Page, marks: Mapping[bytes, Marks], source: Shipper, place: int,
+    floors: Floors,
+) -> Job[Page]:  # fmt: skip
+    """Name the keys whose own values stay; see early_expiry.py. Set aside the others that may lose something to an
+    early expiry. `place` is the shard's, and `marks` are those of its keys."""
+    until_ms = early_expiry.doubted_until_ms(env, copy, source, place, page.values.clock)
+    if not (until_ms and page.has_history) or page.mode in (Mode.ADDS, Mode.RELOADS):
+        return page
+    rows = [(key, value, Marks.unpacked(packed)) for key, value, packed in page.values.rows]
+    unwritten = dict[bytes, Sequence[Write]]()
+    for key, value, theirs in rows if page.mode is Mode.MERGES else ():
+        mine = joined(page.mine, marks[key].contains) if key in marks else page.mine
+        may_be_written = not floors.keeps_lost(source) and (theirs.unseen(mine) or not covers(mine, page.values.floor))
+        if not (theirs.known_beyond(mine) or may_be_written or copy.missing.supplier_of(key)):
+            unwritten[key] = value
+    kept = yield from early_expiry.incomplete(copy.datastore, unwritten, until_ms, env.wall_ms())
+    if lost_ms := reloads.expired_until_ms(env, copy, source, place):
+        values = (value for key, value, theirs in rows if key not in kept and not theirs.has_overwrite(page.mine))
+        yield from set_aside_expired(env, copy, [write for value in values for write in value], lost_ms)
+    return page._replace(kept=kept)
 
 
 def _created_again(copy: LocalCopy, page: Page, removed: Container[bytes]) -> list[bytes]:

@@ -49,10 +49,14 @@ def evicts_more(source: RemoteStatus | None, copy: LocalCopy) -> bool:
     return source is not None and source.eviction > eviction_of(copy)
 
 
+def keeps_all_keys(env: Environment, copy: LocalCopy) -> bool:
+    return not (env.limits.is_cache or copy.datastore.evicts or copy.datastore.flush_rules)
+
+
 def expired_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: int) -> int:
     """Return the latest deadline that may have passed early at the source, or 0. `place` is this shard's. A status does
     not say how far a clock was ahead before it was corrected."""
-    if source.status is None or env.limits.is_cache or copy.datastore.evicts or copy.datastore.flush_rules:
+    if source.status is None or not keeps_all_keys(env, copy):
         return 0
     theirs = source.status.origins
     if max(theirs.get(EXPIRED, 0), theirs.get(COPIED_EXPIRY, 0)) > theirs.get(slot(Slot.EXPIRED, place), 0):

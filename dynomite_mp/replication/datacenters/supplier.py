@@ -16,6 +16,7 @@ from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import RESERVED, Write
 from dynomite_mp.protocol.log.messages import Keys, RemoteFetch, RemoteValues
 from dynomite_mp.replication.copy import Cursor
+from dynomite_mp.replication.datacenters import early_expiry
 from dynomite_mp.replication.datacenters.homes import moves_in
 from dynomite_mp.replication.datacenters.marks import Marks, covers, joined
 from dynomite_mp.replication.datacenters.origins import is_base, seq_of
@@ -170,12 +171,12 @@ class Supplier:
         return after or None, {key: positions.restrict(fetch.place, known.get(key, Marks())) for key in keys}
 
     def _living(self, keys: Sequence[bytes], member: str) -> Job[Sequence[bytes]]:
-        """Leave out the keys that would expire at once by that receiver's clock. Their marks there would claim a value
-        that it does not have. It reloads them when its clock is set."""
+        """Leave out the keys that would expire at once by that receiver's clock, wholly or in part. It reloads them when
+        its clock is set."""
         if (ahead_ms := -self._env.clock_skews_us().get(member, 0) // 1000) <= 0:
             return keys
         now_ms = self._env.wall_ms()
-        expired = set((yield from self._copy.datastore.expiring(keys, now_ms + ahead_ms, now_ms)))
+        expired = yield from early_expiry.expiring(self._copy.datastore, keys, now_ms + ahead_ms, now_ms)
         return [key for key in keys if key not in expired]
 
     def _asked_keys(self, fetch: RemoteFetch, first: int, values_most: int) -> Job[tuple[int, Sequence[bytes]]]:

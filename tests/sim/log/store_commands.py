@@ -493,6 +493,9 @@ def _type(keys: Keys, key: bytes) -> bytes:
     return b"+%b\r\n" % TYPES[type(keys.get(key))]
 
 
+HASH_HEAD, COUNTED_HEAD = b"(b'hash', ", b"\x18" + bytes(8)  # as in Redis, the number of fields follows the latter
+
+
 @command("DUMP")
 def _dump(keys: Keys, key: bytes) -> bytes:
     value = keys.get(key)
@@ -500,7 +503,10 @@ def _dump(keys: Keys, key: bytes) -> bytes:
         return NIL[keys.protocol]
     elements = value.items() if isinstance(value, Mapping) else value
     plain = value if isinstance(value, bytes | list) else [*value] if isinstance(value, Stream) else sorted(elements)
-    return bulk(repr((TYPES[type(value)], plain)).encode())
+    dump = repr((TYPES[type(value)], plain)).encode()
+    if keys.has_field_deadlines and isinstance(value, dict) and len(value) < 64:
+        dump = dump.replace(HASH_HEAD, COUNTED_HEAD + bytes([len(value)]), 1)
+    return bulk(dump)
 
 
 @command("RESTORE")
@@ -508,6 +514,7 @@ def _restore(keys: Keys, key: bytes, ttl: bytes, dump: bytes, *options: bytes) -
     names = [option.upper() for option in options]
     if keys.get(key) is not None and b"REPLACE" not in names:
         return b"-BUSYKEY Target key name already exists.\r\n"
+    dump = HASH_HEAD + dump[len(HASH_HEAD) :] if dump.startswith(COUNTED_HEAD) else dump
     kind, plain = ast.literal_eval(dump.decode())
     make = next(one for one, name in TYPES.items() if name == kind)
     if make is dict:
