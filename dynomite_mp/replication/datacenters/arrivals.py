@@ -57,6 +57,7 @@ from dynomite_mp.protocol.log.entries import (
     SENT_VALUE,
     WANTED,
     Write,
+    reminder_of,
     unpack,
 )
 from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
@@ -73,6 +74,7 @@ from dynomite_mp.replication.datacenters.marks import (
     Marks,
     Seen,
     awaited_by,
+    awaits_reload,
     covers,
     joined,
 )
@@ -119,8 +121,10 @@ class Arrivals:
         self._stale = StaleValues(copy.missing, self._merger, absent)
         self._sender: Arrived | None = None
         self.source: Shipper | None = None  # of the entries
+        self._marks_all = False
         self._early: set[bytes] = set()  # see early_expiry.incomplete
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
+        self._reloaded: set[bytes] = set()  # the keys of `_values` that have waited for a reload
         self._marks: dict[bytes, Marks] = {}
         self._contains: dict[bytes, Seen] = {}  # the vectors of the taken values, which the window does not have yet
         self._unordered = Unordered(copy.datastore.flush_rules, window, self._marks, own, clock)
@@ -135,6 +139,8 @@ class Arrivals:
 
     def merge(self, entry: Arrived, runs: Iterable[Run], marks: Mapping[bytes, Marks]) -> Job[list[Merged]]:
         """Merge a remote entry's writes. `marks` are those of the writes that the window does not have."""
+        if self._sender is None and self.source is not None:
+            self._marks_all = reloads.may_have_expired(self._env, self._copy, self.source)
         self._sender = entry
         self._marks.update(marks)
         operations, values = list[Merged](), list[Merged]()
@@ -162,7 +168,7 @@ class Arrivals:
     ) -> list[Write]:
         """Return the merged writes, and add the whole values that are taken to `values`."""
         merged: list[Write] = []
-        by_key, merge = self._datastore.by_key, self._merger.merge
+        by_key, merge = self._datastore.by_key, self._merge_and_mark if self._marks_all else self._merger.merge
         for whole in writes:
             if whole[KIND] == SENT_VALUE:
                 key, fields = whole[KEYS][0], unpack(whole[EXPECTED])
@@ -179,6 +185,14 @@ class Arrivals:
             else:
                 merged += merge(entry, whole)
         return merged
+
+    def _merge_and_mark(self, entry: Arrived, write: Write) -> list[Write]:
+        """A write of a field that has expired early has no effect here. Without a mark, a datacenter that catches up
+        from this shard would claim that write, and would not learn that its own value is older."""
+        merged = self._merger.merge(entry, write)
+        if write[KIND] not in (MODIFY, CREATE) or self._merger.awaits_value(entry, write[KEYS][0]):
+            return merged
+        return [*merged, reminder_of((EXPECT, write[DATABASE], write[KEYS], b"", b"", 0))]
 
     def _is_marked(self, entry: Arrived, key: bytes) -> bool:
         marks, seen = self._marks[key], {**entry.seen, entry.origin: entry.number}
@@ -233,7 +247,7 @@ class Arrivals:
         missing.remove(self._values)
         for key, (place, is_needed, _) in self._merger.to_want.items():
             if is_needed:
-                missing.add(key, place)
+                missing.add(key, place, is_reload=key in self._merger.to_reload)
 
     # ---- whole values
 
@@ -252,7 +266,7 @@ class Arrivals:
         elif not is_needed and (window.awaits_value(seen) or self._merger.to_want.get(key, (0, 0))[WANTED_IS_NEEDED]):
             pass  # the answer to this shard's request goes to all datacenters
         elif not is_needed and (supplier := self._missing.supplier_of(key)):
-            self._want(entry, key, supplier, True)
+            self._stale.ask(entry, key, supplier, OFFER, is_reload=self._missing.awaits_reload(key))
         else:
             needed, before = self.to_send.get(key, (False, OFFER))
             self.to_send[key] = needed or is_needed, max(before, form)
@@ -300,7 +314,10 @@ class Arrivals:
             request = entry.place, is_needed and bool(self._missing.supplier_of(key)), WHOLE
             # Each answer goes to all datacenters, so a request for each value would double their number.
             if request not in window.unseen_requests(self._own, max(entry.seen.get(self._own, 0), self._supplied)):
-                self._want(entry, key, *request)
+                if request[WANTED_IS_NEEDED] and self._missing.awaits_reload(key):
+                    self._merger.reload(entry, key, entry.place, WHOLE)
+                else:
+                    self._want(entry, key, *request)
         has_later = self._stale.has_later_value(entry, key, window, self._own)
         if unnamed or has_later or (marks and marks.unseen_value(known) > entry.clock):
             return []
@@ -315,15 +332,14 @@ class Arrivals:
             self._want(entry, key, entry.place, False, OFFER if is_outdated else WHOLE)
             return []
         self._values[key], self._merger.expected[key] = False, None
-        awaited = awaited or self._stale.still_awaited(entry, key, remote_origins(self._origins), seen)
-        self._missing.remove((key,))
+        awaited, is_reload = self._end_wait(entry, key, awaited, age, seen)
         self._contains[key] = seen
         if marks:  # not before: the key's own value may be sent, and must claim no write of an ignored one
             marks.contains = seen
         if not (unseen or marks) and self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         if awaited:
-            self._stale.wait(entry, key, awaited, writes)
+            self._stale.wait(entry, key, awaited, writes, is_reload=is_reload)
         value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = repeats.standing(self._datastore, window, unseen, theirs, now) if unseen and not wins else []
         if (standing or wins) and self._window.has_third and has_latest:
@@ -334,6 +350,16 @@ class Arrivals:
         again = repeats.unexpired(self._datastore, window, standing, now // 1000)
         repeated = repeats.repeated(self._datastore, value, again, now // 1000)
         return [(repeated, timestamp, pack((seen, sent_lifetime(lifetime, False, awaited))), FROM_REMOTE_VALUE)]
+
+    def _end_wait(self, entry: Arrived, key: bytes, awaited: int, age: Sequence[int], seen: Seen) -> tuple[int, bool]:
+        """Call this when the key takes a value that names that supplier. Return the place for which the key must wait
+        again, or 0, and whether only for a reload."""
+        own = self._stale.still_awaited(entry, key, remote_origins(self._origins), seen)
+        self._reloaded.update([key] if self._missing.awaits_reload(key) else ())
+        self._missing.remove((key,))
+        if awaited and not (own and awaits_reload(age)):
+            return awaited, awaits_reload(age)
+        return own, key in self._reloaded
 
     def _returns_own(
         self, entry: Arrived, key: bytes, age: Sequence[int], unseen: Sequence[Item], *, has_unnamed: bool
@@ -389,7 +415,11 @@ class Arrivals:
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:
-            if key not in existing and not self._is_refused_again(key):
+            if key in existing or self._is_refused_again(key):
+                continue
+            if key in self._reloaded:
+                self._merger.reload(entry, key, sender, PORTABLE)
+            else:
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE, key in doubtful)
         self.to_send = {key: how for key, how in unasked.items() if not self._missing.supplier_of(key)} | self.to_send
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
@@ -424,7 +454,8 @@ class Arrivals:
         for key, (place, is_needed, form) in self._merger.to_want.items():
             self._host.count("log_merge_conflicts")
             for asked in self._stale.places_to_ask(entry, key, place, is_needed=is_needed):
-                writes.append(wanted(key, (asked, is_needed, form), lifetimes.of(key, self._now_us, key in absent)))
+                lifetime, is_reload = lifetimes.of(key, self._now_us, key in absent), key in self._merger.to_reload
+                writes.append(wanted(key, (asked, is_needed, form), lifetime, is_reload=is_reload and is_needed))
         return writes
 
     def _is_refused_again(self, key: bytes) -> bool:

@@ -56,8 +56,7 @@ class CopiedPage(Arrivals):
         self._is_copying, plain, merged = True, list[Write](), list[Merged]()
         for key, writes, packed in values.rows:
             if page.mode is Mode.RELOADS:  # the request follows any deletion that the source has yet to merge
-                # A key that already waits is missing a write, which only its supplier is known to have.
-                self._want(self._sender, key, self._missing.supplier_of(key) or page.place, True, WHOLE)
+                self._merger.reload(self._sender, key, page.place, WHOLE)
                 continue
             if page.is_plain and not (packed or page.has_history):
                 plain += writes
@@ -68,7 +67,7 @@ class CopiedPage(Arrivals):
             is_removal = partial(repeats.is_removal, self._datastore, writes)
             renewal = Renewal(self._merger, page, key, theirs, ours, window, own, is_removal)
             others = owners(key) if has_lost_write(page, theirs, self._own, window) else ()
-            away = theirs.supplier if theirs.supplier in self._absent else 0
+            awaited = Marks(supplier=theirs.supplier, is_reload=theirs.is_reload)  # `judge` removes those
             is_unordered = self._unordered.has_value(self._sender, page, key, theirs)
             is_asked = renewal.is_needed(self._missing)
             verdict = self._judge_value(page, key, writes, theirs, window)
@@ -81,12 +80,7 @@ class CopiedPage(Arrivals):
                 verdict = verdict._replace(takes=True, sends=True, deletes=True)
             if verdict.takes and verdict.marks is not None:  # before a request marks the value as incomplete
                 self._note_copied(page, key, writes, theirs, verdict)
-            if away and self._missing.supplier_of(key) and verdict == Verdict(sends=True):
-                self._stale.note(key, writes)
-            elif away and (verdict.takes or is_ahead(values.seen, page.mine, away)):
-                self._stale.wait(self._sender, key, away, writes)  # this shard now claims the skipped write too
-            if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
-                self._want(self._sender, key, asked, True, WHOLE)
+            self._wait_like_source(page, key, writes, awaited, verdict, others)
             if page.sent is not None and (verdict.sends or key in page.sent):
                 page.sent.add(key)  # its first value may have replaced this one in the other datacenters
                 verdict = verdict._replace(sends=True)
@@ -103,6 +97,21 @@ class CopiedPage(Arrivals):
             taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged
+
+    def _wait_like_source(
+        self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, verdict: Verdict, others: Sequence[int]
+    ) -> None:
+        """Ask for what the key is missing after that verdict. `others` may have a write that this shard has lost."""
+        assert self._sender is not None
+        away, own = theirs.supplier if theirs.supplier in self._absent else 0, self._missing.supplier_of(key)
+        if away and own and verdict == Verdict(sends=True):
+            self._stale.note(key, value)
+        elif away and (verdict.takes or (not theirs.is_reload and is_ahead(page.values.seen, page.mine, away))):
+            self._stale.wait(self._sender, key, away, value, is_reload=theirs.is_reload)
+        if asked := next((one for one in others if one != page.place and one not in self._absent), verdict.asks):
+            is_again = asked == own and not verdict.takes and self._missing.awaits_reload(key)
+            is_reload = theirs.is_reload if asked == theirs.supplier else is_again
+            self._stale.ask(self._sender, key, asked, is_reload=is_reload)
 
     def _answers_first(self, page: Page, key: bytes, theirs: Marks, window: KeyWindow) -> bool:
         """Return whether the key is skipped until the source has repeated its writes on top of this shard's value."""

@@ -119,12 +119,13 @@ def judge(
     """Decide how to merge a copied value. `ours` are the marks of the writes that `window` does not have, and `own` is
     the shard's origin. `absent` are the places that answer no request. `asked`: the place whose value the key waits
     for; see missing_values.py. `is_kept`: see Page.kept."""
-    supplier, seen = theirs.supplier, page.values.seen
+    supplier, seen, is_reload = theirs.supplier, page.values.seen, theirs.is_reload
     has_result = bool(asked) and not (supplier or is_ahead(page.mine, seen, asked))
     verdict = _compare(page, theirs, ours, window, own, absent, has_result=has_result)
     if verdict.takes and is_kept:
         verdict = Verdict(False, verdict.marks, sends=True)
-    if supplier not in (0, place_of(own), *absent) and (verdict.takes or is_ahead(seen, page.mine, supplier)):
+    is_claimed = not is_reload and is_ahead(seen, page.mine, supplier)
+    if supplier not in (0, place_of(own), *absent) and (verdict.takes or is_claimed):
         return verdict._replace(asks=supplier)
     if supplier and not asked and verdict == Verdict() and page.mode is Mode.MERGES:
         return Verdict(sends=not is_ahead(seen, page.mine, supplier))
@@ -194,7 +195,8 @@ def _compare(
     may_have_lost_marks = (theirs.is_of_range or not theirs.contains) and not covers(page.mine, floor)
     is_stale = bool(theirs.supplier) and page.mode is Mode.MERGES
     is_wanted &= not theirs.supplier or theirs.supplier in (place_of(own), *absent)  # otherwise that one answers
-    theirs.contains, theirs.request, theirs.supplier, theirs.is_of_range = seen, 0, 0, False
+    theirs.contains, theirs.request, theirs.supplier = seen, 0, 0
+    theirs.is_of_range = theirs.is_reload = False
     if page.mode is Mode.ADDS:  # a floor may be that of other keys, and no later catch-up brings what no vector claims
         floor = {one: min(last, seen.get(one, 0)) for one, last in floor.items()}
     if not is_stale:

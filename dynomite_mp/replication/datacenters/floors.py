@@ -40,7 +40,9 @@ SOON_MS: Final = 60_000  # no operator would decide before such a key has expire
 
 
 class Floors:
-    def __init__(self, env: Environment, copy: LocalCopy, positions: Positions, shippers: Mapping[int, Shipper]) -> None:
+    def __init__(
+        self, env: Environment, copy: LocalCopy, positions: Positions, shippers: Mapping[int, Shipper]
+    ) -> None:
         self._env = env
         self._copy = copy
         self._positions = positions

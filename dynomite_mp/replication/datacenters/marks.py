@@ -52,14 +52,24 @@ Seen = dict[int, int]
 # The fields of the reply of an operation with whole values. Only `copied_reply` adds the last two.
 VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
 # The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
-WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME = range(4)
+WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME, WANTED_IS_RELOAD = range(5)
 LIFETIME_COMPLETE, LIFETIME_CHANGED, LIFETIME_DEADLINE = 1, 3, 4  # see Lifetime.packed
 LIFETIME_AWAITED, LIFETIME_WRITTEN = 8, 9  # see sent_lifetime; release 0.3.0 ignores them
 
 
 def awaited_by(lifetime: Sequence[int]) -> int:
     """Return the supplier that a sent value names, or 0. See stale_values.py."""
-    return lifetime[LIFETIME_AWAITED] if len(lifetime) > LIFETIME_AWAITED else 0
+    return abs(lifetime[LIFETIME_AWAITED]) if len(lifetime) > LIFETIME_AWAITED else 0
+
+
+def awaits_reload(lifetime: Sequence[int]) -> bool:
+    """The supplier of a reload is sent as a negative number."""
+    return len(lifetime) > LIFETIME_AWAITED and lifetime[LIFETIME_AWAITED] < 0
+
+
+def is_reload(request: Sequence[Any]) -> bool:
+    """Return whether a WANTED write asks for a key that the shard has lost, and not for a write that it has skipped."""
+    return any(request[WANTED_IS_RELOAD:])
 
 
 def covers(seen: Mapping[int, int], other: Mapping[int, int]) -> bool:
@@ -121,12 +131,14 @@ class Marks:
     """With a request: the clock of its entry."""
     is_of_range: bool = field(default=False, compare=False)
     """In a page: `contains` has only the positions of the key's token range, and not the vector of a copied value."""
+    is_reload: bool = field(default=False, compare=False)
+    """With a supplier: see `is_reload`."""
 
     @property
     def packed(self) -> bytes:
         fields = self.writes, self.value, self.request, self.contains, self.supplier if self.request else 0
         optional = [self.gap, self.unlogged, self.expired_by if self.request else 0, self.complete_since]
-        optional += self.requested_at if self.request else 0, self.is_of_range
+        optional += self.requested_at if self.request else 0, self.is_of_range, bool(self.request and self.is_reload)
         while optional and optional[-1] in (None, 0):
             optional.pop()
         return pack((*fields, *optional))
@@ -156,6 +168,10 @@ class Marks:
             self.complete_since = 0 if deadline > 0 and kind != CANCELLED else NO_DEADLINE
         elif (was_absent and kind in (MODIFY, CREATE)) or _has_expired(write):
             self.complete_since = clock
+
+    @property
+    def has_skipped_write(self) -> bool:
+        return bool(self.request and self.supplier and not self.is_reload)
 
     def end_request(self, clock: int) -> None:
         """Call this when the key takes a whole value that was sent at that clock. A request without a supplier outlasts
@@ -289,11 +305,12 @@ def note_marks(
                 changed.add(key)
                 own = marks[key]
                 if kind == WANTED:
-                    place, is_needed, _, lifetime, *_ = unpack(content)
+                    place, is_needed, _, lifetime, *_ = request = unpack(content)
                     if changed_us := lifetime[LIFETIME_CHANGED]:
                         own.expired_by = changed_us if lifetime[LIFETIME_DEADLINE] <= clock else 0
                     own.supplier = place if is_needed else own.supplier if own.request else 0
-                if fields and own.request and own.supplier and not awaited_by(fields[VALUE_LIFETIME]):
+                    own.is_reload = is_reload(request) if is_needed else own.is_reload and bool(own.request)
+                if fields and own.has_skipped_write and not awaited_by(fields[VALUE_LIFETIME]):
                     value = ValueMark(origin, number, clock)
                     own.join(Marks(marks_of_skipped(own.supplier, value, fields, own.requested_at or clock)))
                 if kind == WANTED:

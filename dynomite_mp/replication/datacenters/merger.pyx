@@ -55,6 +55,7 @@ cdef class Merger:
     cdef public int64_t now_ms
     cdef readonly dict to_want      # the place that is asked, whether the value is needed, and how it is wanted
     cdef readonly set to_offer
+    cdef readonly set to_reload     # the keys of `to_want` that are needed only because the shard has lost them
     cdef readonly dict expected     # whether each key existed at the sender; None: that says nothing about this side
     cdef readonly Lifetimes lifetimes
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
@@ -70,7 +71,7 @@ cdef class Merger:
         label_of = window.label if datastore.flush_rules is None else None      # a cache labels only logged writes
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(lifetime_of, window.kind, label_of)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
-        self.to_offer, self.early, self.checked = set(), {}, {}
+        self.to_offer, self.to_reload, self.early, self.checked = set(), set(), {}, {}
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -246,7 +247,9 @@ cdef class Merger:
         cdef bint is_asked = (window is not None and window.was_needed >= is_needed and place == entry.place
                               and window.asked == place and window.wanted > entry.seen.get(self.own, 0))
         if is_needed and is_asked:  # only a new request makes the key wait again, after an overwrite has ended its wait
-            is_asked = self.missing.supplier_of(key) != 0
+            is_asked = self.missing.awaits_write(key)
+        if is_needed:
+            self.to_reload.discard(key)
         if is_needed and not has_expired and not self.has_renewed(key):
             self.lifetimes.incomplete.add(key)
         if form != OFFER or not is_asked:
@@ -254,6 +257,16 @@ cdef class Merger:
             place = asked if needed and not is_needed else place    # only that datacenter has what is missing here
             self.to_want[key] = place, needed or is_needed, max(before, form, WHOLE if is_needed else OFFER)
         return 0
+
+    def reload(self, Arrived entry not None, bytes key, place, form):
+        asked, is_needed, _ = self.to_want.get(key, (0, False, OFFER))
+        if is_needed and key not in self.to_reload:
+            self.want(entry, key, asked, True, form)
+        elif self.missing.awaits_write(key):
+            self.want(entry, key, self.missing.supplier_of(key), True, form)
+        else:
+            self.want(entry, key, place, True, form)
+            self.to_reload.add(key)
 
     cpdef bint has_renewed(self, bytes key) except -1:
         """Return whether this shard has replaced the key's deadline in time, and no other one has changed it since. Its

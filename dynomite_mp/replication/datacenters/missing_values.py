@@ -6,13 +6,17 @@ whose log no longer shows a request repeats it before it sends any value. A catc
 too, because the table of changed keys can overflow at any time. Unmarked, they would undo the writes at their sender.
 
 As in a key's marks, a whole value or an overwrite ends the wait. A change builds on the incomplete value, and does not.
+
+A key that the shard has lost waits in the same way for its reload. Its supplier may never have written it, so the value
+must leave no mark of a skipped write. That mark could win against a later write of the key's only writer. The record
+does not have this difference, so a repeated request counts as one for a skipped write.
 """
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from dynomite_mp.protocol.log.entries import EXPECT, FROM_REMOTE, MODIFY, ORIGIN, OVERWRITE, WANTED, Entry, unpack
-from dynomite_mp.replication.datacenters.marks import WANTED_IS_NEEDED, WANTED_PLACE
+from dynomite_mp.replication.datacenters.marks import WANTED_IS_NEEDED, WANTED_PLACE, is_reload
 
 STORED_BYTES_MOST: Final = 16 << 10  # every transaction writes the record
 ROW_BYTES: Final = 16
@@ -25,17 +29,21 @@ class MissingValues:
         self.keys = dict(stored or {})
         """The place that is asked, and the entry of the request. The oldest comes first."""
         self._older: dict[bytes, tuple[int, int]] = {}  # the record has no room for these
+        self._reloads: set[bytes] = set()
         self._size_bytes = sum(ROW_BYTES + len(key) for key in self.keys)
 
-    def add(self, key: bytes, place: int, seq: int = UNLOGGED) -> None:
+    def add(self, key: bytes, place: int, seq: int = UNLOGGED, *, is_reload: bool = False) -> None:
         self.remove((key,))
         self.keys[key] = place, seq
+        self._reloads.update([key] if is_reload else ())
         self._size_bytes += ROW_BYTES + len(key)
         while self._size_bytes > STORED_BYTES_MOST:
             oldest, request = next(iter(self.keys.items()))
+            was_reload = self.awaits_reload(oldest)
             self.remove((oldest,))
             if len(self._older) < OLDER_MOST:
                 self._older[oldest] = request
+                self._reloads.update([oldest] if was_reload else ())
 
     @property
     def has_any(self) -> bool:
@@ -46,9 +54,16 @@ class MissingValues:
         place, _ = self.keys.get(key) or self._older.get(key, (0, 0))
         return place
 
+    def awaits_reload(self, key: bytes) -> bool:
+        return key in self._reloads
+
+    def awaits_write(self, key: bytes) -> bool:
+        return bool(self.supplier_of(key)) and key not in self._reloads
+
     def remove(self, keys: Iterable[bytes]) -> None:
         for key in keys if self.has_any else ():
             self._older.pop(key, None)
+            self._reloads.discard(key)
             if self.keys.pop(key, None):
                 self._size_bytes -= ROW_BYTES + len(key)
 
@@ -59,7 +74,7 @@ class MissingValues:
         for _, _, _, _, writes, source in entry.operations:
             for kind, _, keys, _, content, _ in writes:
                 if kind == WANTED and (request := unpack(content))[WANTED_IS_NEEDED]:
-                    self.add(keys[0], request[WANTED_PLACE], entry.seq)
+                    self.add(keys[0], request[WANTED_PLACE], entry.seq, is_reload=is_reload(request))
                 elif kind == OVERWRITE or (source != FROM_REMOTE and kind not in (WANTED, EXPECT, MODIFY)):
                     self.remove(keys)
 

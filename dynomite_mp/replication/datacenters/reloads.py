@@ -65,6 +65,13 @@ def expired_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: 
     return env.wall_ms() + ahead_ms if ahead_ms > 0 else 0
 
 
+def may_have_expired(env: Environment, copy: LocalCopy, source: Shipper) -> bool:
+    """Return whether this shard may be missing keys or fields that have not expired at the source."""
+    origins, reloaded = copy.origins, copy.origins.get(slot(Slot.EXPIRED, source.remote.place), 0)
+    is_due = max(origins.get(EXPIRED, 0), origins.get(COPIED_EXPIRY, 0)) > reloaded
+    return (is_due or env.clock_skews_us().get(source.target.leader, 0) > 0) and keeps_all_keys(env, copy)
+
+
 def of_page(env: Environment, copy: LocalCopy, page: Page, source: Shipper, place: int) -> dict[int, int]:
     """Return the origins that record what a page may be missing, if a third datacenter could supply that. In a merge,
     each evicted key asks for its own value; see page_rows.py."""

@@ -295,7 +295,7 @@ def sent_value(
 ) -> Write:  # fmt: skip
     """Build the write that carries a whole value. Without writes it is an offer. `needed_at`: the place that is missing
     the key. Only that one takes the value even if it has written the key meanwhile. `contains`: see KeyWindow.
-    `awaited`: the supplier of a stale value; see stale_values.py."""
+    `awaited`: see StaleValues.note_sent."""
     age = sent_lifetime(lifetime, is_exact, awaited)
     return SENT_VALUE, 0, (key,), b"", pack((needed_at, writes, contains, age)), 0
 
@@ -325,7 +325,7 @@ def result_notes(
     return notes
 
 
-def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime) -> Write:
+def wanted(key: bytes, request: tuple[int, bool, int], lifetime: Lifetime, *, is_reload: bool = False) -> Write:
     """Build a request for a whole value. `request`: the place that is asked, whether the value is needed, and how it is
     wanted."""
-    return WANTED, 0, (key,), b"", pack((*request, lifetime.packed)), 0
+    return WANTED, 0, (key,), b"", pack((*request, lifetime.packed, *[True] * is_reload)), 0

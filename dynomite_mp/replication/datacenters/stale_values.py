@@ -32,10 +32,19 @@ class StaleValues:
     def is_known(self, key: bytes, value: Sequence[Write]) -> bool:
         return value == self._known.get(key)
 
-    def wait(self, entry: Arrived, key: bytes, supplier: int, value: Sequence[Write]) -> None:
+    def wait(
+        self, entry: Arrived, key: bytes, supplier: int, value: Sequence[Write], *, is_reload: bool = False
+    ) -> None:
         """Let the key wait for the same supplier as that value."""
         self.note(key, value)
-        self._merger.want(entry, key, supplier, True, WHOLE)
+        self.ask(entry, key, supplier, is_reload=is_reload)
+
+    def ask(self, entry: Arrived, key: bytes, place: int, form: int = WHOLE, *, is_reload: bool) -> None:
+        """Ask for a needed value. `is_reload`: see missing_values.py."""
+        if is_reload:
+            self._merger.reload(entry, key, place, form)
+        else:
+            self._merger.want(entry, key, place, True, form)
 
     def has_later_value(self, entry: Arrived, key: bytes, window: KeyWindow, own: int) -> bool:
         """Return whether a later concurrent value wins over the entry's. A stale one does not, against its supplier."""
@@ -56,12 +65,13 @@ class StaleValues:
 
     def note_sent(self, entry: Arrived, key: bytes, value: Sequence[Write], *, has_expired: bool) -> int:
         """Return the supplier that a sent value names, or 0. After a deadline has passed, the supplier's value may be
-        the less complete one. The supplier then compares the two; see lifetime.pyx."""
+        the less complete one. The supplier then compares the two; see lifetime.pyx. See marks.awaits_reload for the
+        sign."""
         supplier = self._missing.supplier_of(key)
         if not supplier or (supplier == entry.place and has_expired):
             return 0
-        self.wait(entry, key, supplier, value)
-        return supplier
+        self.wait(entry, key, supplier, value, is_reload=self._missing.awaits_reload(key))
+        return -supplier if key in self._merger.to_reload else supplier
 
     def places_to_ask(self, entry: Arrived, key: bytes, place: int, *, is_needed: bool) -> tuple[int, ...]:
         """The sender answers in place of an absent datacenter. The last request decides for whom the key waits."""

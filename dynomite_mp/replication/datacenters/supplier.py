@@ -111,6 +111,7 @@ class Supplier:
                 found[key].gap = None
             if supplier := copy.missing.supplier_of(key):
                 found[key].request, found[key].supplier = found[key].request or last, supplier
+                found[key].is_reload = copy.missing.awaits_reload(key)
         unmarked, values = Marks(), by_first_key(writes).items()
         rows = [(key, own, b"" if found[key] == unmarked else found[key].packed) for key, own in values]
         rows += [(key, checks.get(key, []), b"") for key in found] if only_lists else ()
@@ -171,8 +172,8 @@ class Supplier:
         return after or None, {key: positions.restrict(fetch.place, known.get(key, Marks())) for key in keys}
 
     def _living(self, keys: Sequence[bytes], member: str) -> Job[Sequence[bytes]]:
-        """Leave out the keys that would expire at once by that receiver's clock, wholly or in part. It reloads them when
-        its clock is set."""
+        """Leave out the keys that would expire at once by that receiver's clock, wholly or in part. It reloads them
+        when its clock is set."""
         if (ahead_ms := -self._env.clock_skews_us().get(member, 0) // 1000) <= 0:
             return keys
         now_ms = self._env.wall_ms()

@@ -46,6 +46,7 @@ cdef class KeyWindow:
     cdef readonly dict contains     # what the last value that was taken had seen; it may include writes still to come
     cdef int64_t wanted             # the number of the entry that last asked for the whole value
     cdef bint was_needed
+    cdef bint was_reload
     cdef int64_t asked              # the place of that request
     cdef int64_t asked_at           # its clock
     cdef readonly dict skipped      # the origin and number of the latest write, if the key waits for that side's value

@@ -17,7 +17,7 @@ from collections import deque
 
 from dynomite_mp.replication.datacenters.marks import (
     VALUE_CONTAINS, VALUE_KEY, VALUE_LIFETIME, VALUE_MARKS, WANTED_IS_NEEDED, WANTED_LIFETIME, WANTED_PLACE, Mark,
-    Marks, ValueMark, awaited_by, joined, marks_of_skipped, writes_of_values,
+    Marks, ValueMark, awaited_by, is_reload, joined, marks_of_skipped, writes_of_values,
 )
 from dynomite_mp.replication.datacenters.results import as_overwrites
 from dynomite_mp.replication.datacenters.write_times import timed_operations
@@ -442,7 +442,7 @@ cdef class Window:
         elif kind == WANTED:
             request = unpack(item.expected)
             window.wanted, window.asked, window.asked_at = item.number, request[WANTED_PLACE], item.clock
-            window.was_needed = request[WANTED_IS_NEEDED]
+            window.was_needed, window.was_reload = request[WANTED_IS_NEEDED], is_reload(request)
         return window
 
     cdef KeyWindow note_merged(self, Item item, bint is_value, reply):
@@ -452,7 +452,7 @@ cdef class Window:
         if is_value and self.has_third and kind != REPLAY:
             item.is_write = False
             window, fields = self.add(item), unpack(reply)
-            if window.was_needed and not awaited_by(fields[VALUE_LIFETIME]):
+            if window.was_needed and not window.was_reload and not awaited_by(fields[VALUE_LIFETIME]):
                 self.note_skipped_write(window, item, fields)
             note_value(window, item)
             window.contains = fields[VALUE_CONTAINS]

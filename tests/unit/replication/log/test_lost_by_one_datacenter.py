@@ -8,7 +8,7 @@ from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.datacenters.reloads import has_evicted
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.kit.operations import Transaction
-from tests.sim.log import copies_with_deadlines, mixed_eviction
+from tests.sim.log import copies_with_deadlines, early_expiries, mixed_eviction
 from tests.sim.log.damages import DAMAGES
 from tests.sim.log.datacenters import call, datacenters, replied, settle_all, settled
 from tests.sim.log.expiring_fields import state_of
@@ -316,12 +316,13 @@ def test_a_datacenter_reloads_its_keys_when_it_no_longer_evicts(racks):
 
 
 @pytest.mark.parametrize("is_corrected", [True, False])
-def test_a_copy_of_all_keys_sets_aside_those_that_have_expired_early_at_its_source(is_corrected):
+@pytest.mark.parametrize("keeps", [True, False], ids=["own side", "the source"])
+def test_an_operator_decides_about_a_source_that_has_expired_keys_and_forgotten_its_deletions(keeps, is_corrected):
     world, source, writer = datacenters(limits=LOG)
-    write(writer, "SET expiring v PX 100000", "SET deleted v")
+    write(writer, "SET expiring v PX 1000000", "SET deleted v")
     world.run(3)
     heal = partition(world, [writer.member])
-    source.clock_offset_us = 120_000_000
+    source.clock_offset_us = 1_200_000_000
     source.store.execute([b"SCAN", b"0"], source.wall_us() // 1000)  # Redis expires keys in the background
     world.run(3)
     source.clock_offset_us *= not is_corrected
@@ -330,11 +331,18 @@ def test_a_copy_of_all_keys_sets_aside_those_that_have_expired_early_at_its_sour
     overflow_table(source)
     heal()
     world.run(10)
+    assert stored(writer, "expiring") == b"v"
+    theirs, own = recovery_rows(writer.node)
+    assert own.reason == "dc1 may have expired keys early, and no longer knows which keys it has deleted"
+    assert theirs.gives_up.endswith("and all keys and fields that it has expired early")
+    writer.happen(writer._life, writer.node.decide, Decide(leader=(writer if keeps else source).member))
+    world.run(3)
     source.clock_offset_us = 0
     world.run(5)
     settle_all(world)
     assert stored(writer, "deleted") is None and b"deleted" not in conflicts_in(world)
-    assert stored(writer, "expiring") is None and b"expiring" in conflicts_in(world)
+    assert [stored(one, "expiring") for one in (writer, source)] == [b"v" if keeps else None] * 2
+    assert (b"expiring" in conflicts_in(world)) != keeps
 
 
 @pytest.mark.parametrize("loss", ["clock", "eviction"])
@@ -404,6 +412,11 @@ def test_a_datacenter_whose_clock_is_ahead_deletes_no_key_that_the_others_exchan
 @pytest.mark.parametrize("seed", [56, 94, 129, 139, 171])
 def test_a_datacenter_whose_clock_is_ahead_costs_the_others_no_key(seed):
     assert copies_with_deadlines.problems_of(seed) == []
+
+
+@pytest.mark.parametrize("seed", [26, 66, 110, 148, 205, 252, 256, 302, 572])
+def test_a_datacenter_whose_clock_is_ahead_costs_the_others_no_field_and_no_write(seed):
+    assert early_expiries.problems_of(seed) == []
 
 
 @pytest.mark.parametrize("seed", [15, 18])
