@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.protocol.redis.field_expiry import _fields, converted
+from dynomite_mp.protocol.redis.field_expiry import _fields, converted, field_count
 from dynomite_mp.protocol.redis.plain_values import fitted, listpack_elements
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import crc64
@@ -18,6 +18,16 @@ def test_every_format_becomes_each_of_the_two_with_the_same_fields(dump, last, f
     assert (other[0], other[-10]) == (kind, version)
     fields = sorted(_fields(other[:-10], listpack_elements))
     assert fields == [(b"a", b"1", EXPIRIES[0]), (b"b", b"two", 0), (b"c", last, EXPIRIES[2])]
+
+
+@pytest.mark.parametrize(
+    ("dump", "count"),
+    [*((dump, 3) for dump, _ in DUMPS), (b"\x04\x01\x01f\x01v", 1), (b"\x00\x01v", None),
+     (b"\x10\x0d\x0d\x00\x00\x00\x02\x00\x81f\x02\x81v\x02\xff", 1)],
+    ids=range(7),
+)  # fmt: skip
+def test_the_fields_of_every_format_are_counted(dump, count):
+    assert field_count(dump, listpack_elements) == count
 
 
 def test_a_datastore_that_has_refused_one_format_is_sent_the_other():

@@ -3,8 +3,11 @@
 from itertools import count
 from unittest.mock import Mock
 
-from dynomite_mp.protocol.log.entries import MODIFY, Entry, entry_of
+import pytest
+
+from dynomite_mp.protocol.log.entries import FROM_REMOTE_VALUE, MODIFY, OVERWRITE, Entry, entry_of
 from dynomite_mp.protocol.log.messages import RemoteValues
+from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page, judge
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
@@ -74,6 +77,17 @@ def test_a_value_that_is_missing_a_skipped_write_replaces_nothing_and_only_a_sha
 
     assert [verdict(1), verdict(3), verdict(3, 3)] == [(False, True)] * 3
     assert verdict(3, of_third=4) == (False, False)
+
+
+@pytest.mark.parametrize("is_reload", [False, True])
+def test_only_the_answer_for_a_skipped_write_leaves_a_mark_of_its_supplier(is_reload):
+    supplier, number, marks = origin_of(2, 0, {}), 1 << 40 | 7, {b"k": Marks()}
+    request = wanted(b"k", (2, True, WHOLE), Lifetime(), is_reload=is_reload)
+    note_marks(Entry(1, 9, 0, [(0, 0, 0, None, [request], 0)], clock=50), 9, marks, lambda _: False)
+    marks[b"k"] = Marks.unpacked(marks[b"k"].packed)
+    value = supplier, number, 60, pack(({}, Lifetime().packed)), [(OVERWRITE, 0, (b"k",), b"", b"", 0)]
+    note_marks(Entry(1, 10, 0, [(*value, FROM_REMOTE_VALUE)], clock=60), 10, marks, lambda _: False)
+    assert marks[b"k"].writes == ({} if is_reload else {supplier: Mark(number, 50)})
 
 
 def test_a_mark_of_a_lost_origin_without_a_position_causes_no_endless_requests(monkeypatch):
