@@ -299,7 +299,10 @@ class Arrivals:
                 self._take_value_request(entry, key, awaited, True, WHOLE)
                 return []
             awaited = 0
-            self._stale.end_wait(entry, key)  # each waits for the other
+            if writes:  # each waits for the other
+                self._stale.end_wait(entry, key)
+            else:  # an offer brings no write, so the key must not pass for complete yet
+                self._stale.ask(entry, key, entry.place, is_reload=self._missing.awaits_reload(key))
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
         is_everywhere = needed_at == EVERYWHERE and not has_lost_entries(self._origins, entry)
         is_needed = needed_at == place_of(self._own) or is_everywhere

@@ -42,7 +42,7 @@ def test_a_removal_that_finds_nothing_in_a_copied_value_does_not_count_as_skippe
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [72, 159, 181, 204])
+@pytest.mark.parametrize("seed", [35, 72, 159, 181, 204])
 def test_the_latest_write_and_all_elements_remain(seed):
     assert problems_of(seed) == []
 
