@@ -299,10 +299,7 @@ class Arrivals:
                 self._take_value_request(entry, key, awaited, True, WHOLE)
                 return []
             awaited = 0
-            if writes:  # each waits for the other
-                self._stale.end_wait(entry, key)
-            else:  # an offer brings no write, so the key must not pass for complete yet
-                self._stale.ask(entry, key, entry.place, is_reload=self._missing.awaits_reload(key))
+            self._stale.note_mutual_wait(entry, key, is_offer=not writes)
         theirs, lifetimes, now = Lifetime.unpacked(age), self._merger.lifetimes, self._now_us
         is_everywhere = needed_at == EVERYWHERE and not has_lost_entries(self._origins, entry)
         is_needed = needed_at == place_of(self._own) or is_everywhere

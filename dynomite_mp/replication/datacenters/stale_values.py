@@ -63,6 +63,14 @@ class StaleValues:
         if self._merger.to_want.get(key, ())[:WANTED_FORM] == (entry.place, True):
             del self._merger.to_want[key]
 
+    def note_mutual_wait(self, entry: Arrived, key: bytes, *, is_offer: bool) -> None:
+        """Call this when the key's supplier sends a value that waits for this shard. An offer brings no write, so the
+        key must not pass for complete yet."""
+        if is_offer:
+            self.ask(entry, key, entry.place, is_reload=self._missing.awaits_reload(key))
+        else:
+            self.end_wait(entry, key)
+
     def note_sent(self, entry: Arrived, key: bytes, value: Sequence[Write], *, has_expired: bool) -> int:
         """Return the supplier that a sent value names, or 0. After a deadline has passed, the supplier's value may be
         the less complete one. The supplier then compares the two; see lifetime.pyx. See marks.awaits_reload for the
