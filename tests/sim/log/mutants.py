@@ -190,8 +190,8 @@ def with_the_source_always_winning():
     """A whole value replaces a key, whichever side has written it."""
     judge = doubted_values.judge
 
-    def judging(page, theirs, _ours, _window, *others):
-        return judge(page, theirs, arrivals.Marks(), arrivals.KeyWindow(), *others)
+    def judging(page, theirs, _ours, _window, *others, **options):
+        return judge(page, theirs, arrivals.Marks(), arrivals.KeyWindow(), *others, **options)
 
     return mock.patch.object(doubted_values, "judge", judging)
 
