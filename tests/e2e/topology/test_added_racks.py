@@ -57,7 +57,8 @@ def test_a_node_on_a_new_disk_gets_no_keys_while_its_seeds_allow_two_leaders(nod
     last.conf["dyn_seeds"] = list(map(seed_line, (first, second, *new)))
     last.start(wait=False)
     wait_for(lambda: "`dyn_seeds` adds dc1/r4, dc1/r5" in last.log(), 30)
-    assert first.call("SET", "later", 1) == b"OK" and read(second, ["later"])
+    assert first.call("SET", "later", 1) == b"OK"
+    wait_for(lambda: read(second, ["later"]), 30, "the write at DC_ONE to reach another rack")
     assert isinstance(last.call("GET", "later"), hiredis.ReplyError) and stored(last, "EXISTS", "later") == 0
     last.stop()
     last.conf["dyn_seeds"] = list(map(seed_line, (first, second)))
