@@ -237,8 +237,8 @@ class PartialValues(Protocol):
     def expiring(self, hashes: Sequence[bytes]) -> Job[list[Write]]:
         """Return a check for each hash that has fields with deadlines. Another datastore passes them to `missing`."""
 
-    def expiring_within(self, hashes: Sequence[bytes], most_ms: int) -> Job[list[bytes]]:
-        """Return the hashes that have a field with at most that time left."""
+    def expiring_within(self, hashes: Sequence[bytes], least_ms: int, most_ms: int) -> Job[list[bytes]]:
+        """Return the hashes that have a field whose time to live is in that range."""
 
     def with_more_fields(self, values: Mapping[bytes, Sequence[Write]]) -> Job[list[bytes]]:
         """Return the hashes that have more fields here than in these whole values."""

@@ -110,9 +110,9 @@ class PartialValues:
         steps = ((name, about_fields(name, list(fields))) for name, fields in found.items() if fields)
         return [(EXPECT, database, (name,), command, b"", 0) for name, (database, command) in steps]
 
-    def expiring_within(self, hashes: Sequence[bytes], most_ms: int) -> Job[list[bytes]]:
+    def expiring_within(self, hashes: Sequence[bytes], least_ms: int, most_ms: int) -> Job[list[bytes]]:
         found = (yield from times_left(self._transactions, hashes)) if hashes else {}
-        return [name for name, fields in found.items() if any(left <= most_ms for left in fields.values())]
+        return [name for name, fields in found.items() if any(least_ms <= left <= most_ms for left in fields.values())]
 
     def with_more_fields(self, values: Mapping[bytes, Sequence[Write]]) -> Job[list[bytes]]:
         counts = {name: count for name, value in values.items() if (count := _field_count(value))}

@@ -26,20 +26,26 @@ def doubted_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: 
     return max(reloads.expired_until_ms(env, copy, source, place), clock // 1000 if is_ahead else 0)
 
 
-def expiring(datastore: Datastore, keys: Sequence[bytes], until_ms: int, now_ms: int) -> Job[set[bytes]]:
-    """Return the keys that have a deadline up to that time, of their own or of a field."""
+def expiring(
+    datastore: Datastore, keys: Sequence[bytes], until_ms: int, now_ms: int, least_ms: int = 0
+) -> Job[set[bytes]]:
+    """Return the keys that have a deadline up to that time, of their own or of a field. It counts only if the key or
+    field has at least `least_ms` left."""
+    if keys and least_ms:
+        ending = set((yield from datastore.expiring(keys, now_ms + least_ms, now_ms)))
+        keys = [key for key in keys if key not in ending]
     found = set((yield from datastore.expiring(keys, until_ms, now_ms))) if keys else set()
     if datastore.partial_values is not None and (others := [key for key in keys if key not in found]):
         hashes = yield from datastore.expiring(others, 0)
-        found.update((yield from datastore.partial_values.expiring_within(hashes, until_ms - now_ms)))
+        found.update((yield from datastore.partial_values.expiring_within(hashes, least_ms, until_ms - now_ms)))
     return found
 
 
 def incomplete(
-    datastore: Datastore, values: Mapping[bytes, Sequence[Write]], until_ms: int, now_ms: int
+    datastore: Datastore, values: Mapping[bytes, Sequence[Write]], until_ms: int, now_ms: int, least_ms: int = 0
 ) -> Job[set[bytes]]:
-    """Return the keys with a deadline up to that time whose sent values are removals, or have fewer fields."""
+    """Return the `expiring` keys whose sent values are removals, or have fewer fields."""
     keys = [key for key, value in values.items() if is_removal(datastore, value)]
     if datastore.partial_values is not None:
         keys += yield from datastore.partial_values.with_more_fields(values)
-    return (yield from expiring(datastore, keys, until_ms, now_ms))
+    return (yield from expiring(datastore, keys, until_ms, now_ms, least_ms))

@@ -39,10 +39,9 @@ from dynomite_mp.replication.datacenters.copied_pages import CopiedPage
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
 from dynomite_mp.replication.datacenters.flushes import Flushes
 from dynomite_mp.replication.datacenters.homes import Homes
-from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import Seen
 from dynomite_mp.replication.datacenters.merge_history import MergeHistory
-from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived
+from dynomite_mp.replication.datacenters.merger import Arrived
 from dynomite_mp.replication.datacenters.missed_writes import MissedWrites
 from dynomite_mp.replication.datacenters.origins import (
     WRITTEN,
@@ -59,7 +58,7 @@ from dynomite_mp.replication.datacenters.own_forks import OwnForks
 from dynomite_mp.replication.datacenters.positions import START, Positions
 from dynomite_mp.replication.datacenters.received_entries import ReceivedEntries
 from dynomite_mp.replication.datacenters.receiver_forks import ReceiverForks
-from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes, wanted
+from dynomite_mp.replication.datacenters.shipper import Shipper, carries_writes
 from dynomite_mp.replication.datacenters.supplier import Supplier
 from dynomite_mp.replication.datacenters.unconfirmed import MERGED, UnconfirmedKeys
 from dynomite_mp.replication.datacenters.undelivered import UndeliveredWrites
@@ -463,12 +462,12 @@ class Peering:
     def value_requests(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
         remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
         owners = [(one.place, self._env.host.keys_in(one.shard)) for one in remote]
-        return [wanted(key, (one, True, WHOLE), Lifetime.worst()) for key in keys for one, owns in owners if owns(key)]
+        return [reloads.request(self._copy, key, one) for key in keys for one, owns in owners if owns(key)]
 
     def repeated_requests(self) -> list[Write]:
         copy = self._copy
         keys = copy.missing.to_repeat(copy.log.known_after, copy.log.last, copy.dirty) if copy.missing.keys else {}
-        return [wanted(key, (place, True, WHOLE), Lifetime.worst()) for key, place in keys.items()]
+        return [reloads.request(copy, key, place) for key, place in keys.items()]
 
     def on_merged(self, origin: int, request: Request, entry: Entry, *, has_writes: bool) -> None:
         """Record that the log has the transaction that ended with this request."""

@@ -72,9 +72,7 @@ class Floors:
         if self.missing(source):
             mine = self._positions.now(source.remote.place)
             rows = {key: value for key, value, marks in values.rows if not Marks.unpacked(marks).known_beyond(mine)}
-            datastore, now_ms = self._copy.datastore, self._env.wall_ms()
-            keys = yield from early_expiry.incomplete(datastore, rows, until_ms, now_ms)
-            if keys - (yield from early_expiry.expiring(datastore, sorted(keys), now_ms + SOON_MS, now_ms)):
+            if (yield from early_expiry.incomplete(self._copy.datastore, rows, until_ms, self._env.wall_ms(), SOON_MS)):
                 self._has_expired.add(source)
 
     def keeps_lost(self, source: Shipper) -> bool:

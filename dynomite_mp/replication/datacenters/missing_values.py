@@ -8,8 +8,7 @@ too, because the table of changed keys can overflow at any time. Unmarked, they 
 As in a key's marks, a whole value or an overwrite ends the wait. A change builds on the incomplete value, and does not.
 
 A key that the shard has lost waits in the same way for its reload. Its supplier may never have written it, so the value
-must leave no mark of a skipped write. That mark could win against a later write of the key's only writer. The record
-does not have this difference, so a repeated request counts as one for a skipped write.
+must leave no mark of a skipped write. That mark could win against a later write of the key's only writer.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -27,43 +26,41 @@ UNLOGGED: Final = 0
 class MissingValues:
     def __init__(self, stored: Mapping[bytes, tuple[int, int]] | None = None) -> None:
         self.keys = dict(stored or {})
-        """The place that is asked, and the entry of the request. The oldest comes first."""
+        """The place that is asked, negated for a reload, and the entry of the request. The oldest comes first."""
         self._older: dict[bytes, tuple[int, int]] = {}  # the record has no room for these
-        self._reloads: set[bytes] = set()
         self._size_bytes = sum(ROW_BYTES + len(key) for key in self.keys)
 
     def add(self, key: bytes, place: int, seq: int = UNLOGGED, *, is_reload: bool = False) -> None:
         self.remove((key,))
-        self.keys[key] = place, seq
-        self._reloads.update([key] if is_reload else ())
+        self.keys[key] = -place if is_reload else place, seq
         self._size_bytes += ROW_BYTES + len(key)
         while self._size_bytes > STORED_BYTES_MOST:
             oldest, request = next(iter(self.keys.items()))
-            was_reload = self.awaits_reload(oldest)
             self.remove((oldest,))
             if len(self._older) < OLDER_MOST:
                 self._older[oldest] = request
-                self._reloads.update([oldest] if was_reload else ())
 
     @property
     def has_any(self) -> bool:
         return bool(self.keys or self._older)
 
-    def supplier_of(self, key: bytes) -> int:
-        """Return the place whose value the key waits for, or 0."""
+    def _asked(self, key: bytes) -> int:
         place, _ = self.keys.get(key) or self._older.get(key, (0, 0))
         return place
 
+    def supplier_of(self, key: bytes) -> int:
+        """Return the place whose value the key waits for, or 0."""
+        return abs(self._asked(key))
+
     def awaits_reload(self, key: bytes) -> bool:
-        return key in self._reloads
+        return self._asked(key) < 0
 
     def awaits_write(self, key: bytes) -> bool:
-        return bool(self.supplier_of(key)) and key not in self._reloads
+        return self._asked(key) > 0
 
     def remove(self, keys: Iterable[bytes]) -> None:
         for key in keys if self.has_any else ():
             self._older.pop(key, None)
-            self._reloads.discard(key)
             if self.keys.pop(key, None):
                 self._size_bytes -= ROW_BYTES + len(key)
 
@@ -80,4 +77,5 @@ class MissingValues:
 
     def to_repeat(self, known_after: int, last: int, dirty: Collection[bytes]) -> dict[bytes, int]:
         """Return the place of each request that the log does not show, or that a checkpointed value would hide."""
-        return {key: place for key, (place, seq) in self.keys.items() if key in dirty or not known_after < seq <= last}
+        listed = self.keys.items()
+        return {key: abs(place) for key, (place, seq) in listed if key in dirty or not known_after < seq <= last}

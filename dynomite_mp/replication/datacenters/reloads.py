@@ -14,10 +14,13 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final
 
+from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.protocol.log.messages import RemoteStatus
 from dynomite_mp.replication.datacenters.copied_values import Mode, Page
+from dynomite_mp.replication.datacenters.lifetime import Lifetime
+from dynomite_mp.replication.datacenters.merger import WHOLE
 from dynomite_mp.replication.datacenters.origins import Slot, slot
-from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.shipper import Shipper, wanted
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.renewals import LATEST_MS
@@ -81,6 +84,11 @@ def of_page(env: Environment, copy: LocalCopy, page: Page, source: Shipper, plac
     number = copy.log.number_of(copy.log.last + 1)
     evicted = {EVICTED: number} if page.mode is Mode.FILLS and evicts_more(source.status, copy) else {}
     return evicted | ({COPIED_EXPIRY: number} if expired_until_ms(env, copy, source, place) else {})
+
+
+def request(copy: LocalCopy, key: bytes, place: int) -> Write:
+    """Ask that place for a key outside of a merge. That is a reload, unless the key waits for a skipped write."""
+    return wanted(key, (place, True, WHOLE), Lifetime.worst(), is_reload=not copy.missing.awaits_write(key))
 
 
 def reloads_from(origins: Mapping[int, int], place: int) -> bool:

@@ -285,6 +285,37 @@ def test_the_survivors_get_the_writes_of_a_lost_datacenter_that_a_cache_has_evic
     assert [stored(one, key) for one in (late, third) for key in ("count", "new")] == [b"101", b"v"] * 2
 
 
+def test_a_key_still_waits_only_for_its_reload_after_a_restart():
+    world, cache, writer = datacenters()
+    write(writer, "SET k v")
+    world.run(3)
+    cache.kill()
+    cache.store.evicts = True
+    cache.start()
+    world.run(3)
+    cache.store.evict(b"k")
+    call(cache, "SET", "other", "v")
+    cache.kill()
+    cache.store.evicts = False
+    cache.start()
+
+    def missing():
+        return next(iter(cache.node.replicas.values())).copy.missing
+
+    for _ in range(10_000):
+        world.run(0.001)
+        if missing().supplier_of(b"k"):
+            break
+    heal = partition(world, [writer.member])
+    call(cache, "SET", "other", "v")
+    cache.kill()
+    cache.start()
+    world.run(3)
+    assert missing().awaits_reload(b"k")
+    heal()
+    assert world.run(20, lambda: stored(cache, "k") == b"v")
+
+
 @pytest.mark.parametrize("racks", [1, 3])
 def test_a_datacenter_reloads_its_keys_when_it_no_longer_evicts(racks):
     world = World(1, racks, remote=[(1, 1)], delay_ms=10)
@@ -343,6 +374,23 @@ def test_an_operator_decides_about_a_source_that_has_expired_keys_and_forgotten_
     assert stored(writer, "deleted") is None and b"deleted" not in conflicts_in(world)
     assert [stored(one, "expiring") for one in (writer, source)] == [b"v" if keeps else None] * 2
     assert (b"expiring" in conflicts_in(world)) != keeps
+
+
+@pytest.mark.usefixtures("fields_expire")
+@pytest.mark.parametrize(("later_s", "waits"), [(50, False), (900, True)])
+def test_a_catch_up_waits_for_an_operator_only_if_some_field_would_live_long(later_s, waits):
+    world, source, writer = datacenters(limits=LOG)
+    for field, seconds in ("soon", 40), ("later", later_s):
+        call(writer, "HSETEX", "h", "PXAT", writer.wall_us() // 1000 + seconds * 1000, "FIELDS", 1, field, "v")
+    world.run(3)
+    heal = partition(world, [writer.member])
+    source.clock_offset_us = 1_200_000_000
+    world.run(3)
+    overflow_table(source)
+    heal()
+    world.run(10)
+    assert bool(stored(writer, "h")) is waits and (b"h" in conflicts_in(world)) is not waits
+    assert any("expired keys early" in row.reason for row in recovery_rows(writer.node)) is waits
 
 
 @pytest.mark.parametrize("loss", ["clock", "eviction"])
