@@ -460,9 +460,8 @@ class Peering:
         return arrivals.take_page(entry, values, sync)
 
     def value_requests(self, datacenter: str, keys: Sequence[bytes]) -> list[Write]:
-        remote = [one.remote for one in self.shippers if one.remote.datacenter == datacenter]
-        owners = [(one.place, self._env.host.keys_in(one.shard)) for one in remote]
-        return [reloads.request(self._copy, key, one) for key in keys for one, owns in owners if owns(key)]
+        sources = [one for one in self.shippers if one.remote.datacenter == datacenter]
+        return reloads.repair_requests(self._env, self._copy, sources, self._positions.place, keys)
 
     def repeated_requests(self) -> list[Write]:
         copy = self._copy

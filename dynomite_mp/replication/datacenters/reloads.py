@@ -10,7 +10,8 @@ remote shard has listed its keys. A cache such as memcached always counts as evi
 Invariant: a shard that may be missing such keys never passes for a whole copy, and neither does a copy of that shard.
 """
 
-from collections.abc import Iterable, Mapping
+import logging
+from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum
 from typing import Final
 
@@ -25,6 +26,12 @@ from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 from dynomite_mp.replication.log.renewals import LATEST_MS
 
+log = logging.getLogger("dynomite_mp.io")
+
+NO_REPAIR: Final = (
+    "a repair leaves %d keys alone, because %s is unreachable or may have lost keys to a wrong clock or to eviction; "
+    "run it again when `health` is HEALTHY"
+)
 EVICTED, BEGUN, RELOADED = slot(Slot.EVICTED), slot(Slot.EVICTED, 1), slot(Slot.EVICTED, 2)
 EXPIRED: Final = slot(Slot.EXPIRED)
 COPIED_EXPIRY: Final = slot(Slot.EVICTED, 3)
@@ -89,6 +96,24 @@ def of_page(env: Environment, copy: LocalCopy, page: Page, source: Shipper, plac
 def request(copy: LocalCopy, key: bytes, place: int) -> Write:
     """Ask that place for a key outside of a merge. That is a reload, unless the key waits for a skipped write."""
     return wanted(key, (place, True, WHOLE), Lifetime.worst(), is_reload=not copy.missing.awaits_write(key))
+
+
+def repair_requests(
+    env: Environment, copy: LocalCopy, sources: Iterable[Shipper], place: int, keys: Sequence[bytes]
+) -> list[Write]:
+    """Ask for the keys that a repair has found to be right at these sources. `place` is the shard's.
+
+    A source that may be missing keys is no whole copy, however many replicas agree with it. Only while a datastore
+    evicts does it tell a repair which keys it may have evicted."""
+    requests: list[Write] = []
+    for source in sources:
+        status, own = source.status, list(filter(env.host.keys_in(source.remote.shard), keys))
+        is_reloading = status is not None and status.eviction == Eviction.EARLIER and evicts_more(status, copy)
+        if status is not None and not (is_reloading or expired_until_ms(env, copy, source, place)):
+            requests += [request(copy, key, source.remote.place) for key in own]
+        elif own:
+            log.warning(NO_REPAIR, len(own), source.remote.datacenter)
+    return requests
 
 
 def reloads_from(origins: Mapping[int, int], place: int) -> bool:

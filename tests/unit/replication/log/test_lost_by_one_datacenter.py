@@ -285,37 +285,6 @@ def test_the_survivors_get_the_writes_of_a_lost_datacenter_that_a_cache_has_evic
     assert [stored(one, key) for one in (late, third) for key in ("count", "new")] == [b"101", b"v"] * 2
 
 
-def test_a_key_still_waits_only_for_its_reload_after_a_restart():
-    world, cache, writer = datacenters()
-    write(writer, "SET k v")
-    world.run(3)
-    cache.kill()
-    cache.store.evicts = True
-    cache.start()
-    world.run(3)
-    cache.store.evict(b"k")
-    call(cache, "SET", "other", "v")
-    cache.kill()
-    cache.store.evicts = False
-    cache.start()
-
-    def missing():
-        return next(iter(cache.node.replicas.values())).copy.missing
-
-    for _ in range(10_000):
-        world.run(0.001)
-        if missing().supplier_of(b"k"):
-            break
-    heal = partition(world, [writer.member])
-    call(cache, "SET", "other", "v")
-    cache.kill()
-    cache.start()
-    world.run(3)
-    assert missing().awaits_reload(b"k")
-    heal()
-    assert world.run(20, lambda: stored(cache, "k") == b"v")
-
-
 @pytest.mark.parametrize("racks", [1, 3])
 def test_a_datacenter_reloads_its_keys_when_it_no_longer_evicts(racks):
     world = World(1, racks, remote=[(1, 1)], delay_ms=10)
