@@ -232,7 +232,8 @@ class PartialValues(Protocol):
         """Makes the next `apply` run the writes of these keys, although they are dirty."""
 
     def read(self, fields: Mapping[bytes, Sequence[bytes]], now_ms: int) -> Job[list[Write]]:
-        """Return the writes that set these fields and their keys' deadlines. A key without any needs a whole value."""
+        """Return the writes that set these fields and their keys' deadlines. A key without any needs a whole value.
+        A key's last write sets its deadline."""
 
     def expiring(self, hashes: Sequence[bytes]) -> Job[list[Write]]:
         """Return a check for each hash that has fields with deadlines. Another datastore passes them to `missing`."""
@@ -242,6 +243,11 @@ class PartialValues(Protocol):
 
     def with_more_fields(self, values: Mapping[bytes, Sequence[Write]]) -> Job[list[bytes]]:
         """Return the hashes that have more fields here than in these whole values."""
+
+    def missing_from(
+        self, values: Mapping[bytes, Sequence[Write]], least_ms: int, most_ms: int
+    ) -> Job[dict[bytes, list[bytes]]]:
+        """Return the fields whose time to live here is in that range, and that these existing hashes do not have."""
 
     def missing(self, checks: Sequence[Write]) -> Job[list[bytes]]:
         """Return the keys of the checks for which a field is missing here."""

@@ -11,7 +11,7 @@ from dynomite_mp.datastore.redis.pieces import RESTORE_JOINED
 from dynomite_mp.datastore.redis.steps import about_each, split_name
 from dynomite_mp.datastore.redis.transactions import Transactions
 from dynomite_mp.protocol.log.entries import COMMAND, DATABASE, DEADLINE, EXPECT, EXPECTED, KEYS, MODIFY, Write
-from dynomite_mp.protocol.redis.field_expiry import field_count
+from dynomite_mp.protocol.redis.field_expiry import field_count, field_names
 from dynomite_mp.protocol.redis.plain_values import listpack_elements
 from dynomite_mp.protocol.redis.replies import elements_of, is_error
 from dynomite_mp.protocol.redis.requests import request
@@ -71,6 +71,12 @@ def _field_count(value: Sequence[Write]) -> int | None:
     return sum(len(words_in(one[COMMAND])) // 2 - 1 for one in value if name_of(one) == b"hset") or None
 
 
+def _field_names(value: Sequence[Write]) -> set[bytes]:
+    if name_of(value[0]) == b"restore":
+        return field_names(words_in(value[0][COMMAND])[3], listpack_elements)
+    return {field for one in value if name_of(one) == b"hset" for field in words_in(one[COMMAND])[2::2]}
+
+
 class PartialValues:
     """See datastore.interface.PartialValues."""
 
@@ -119,6 +125,15 @@ class PartialValues:
         replies = (yield from self._transactions.one_by_one(about_each(b"HLEN", list(counts)), 2)) if counts else []
         own = (0 if is_error(reply) else int(reply[1:]) for reply in replies)
         return [name for (name, sent), count in zip(counts.items(), own, strict=True) if count > sent]
+
+    def missing_from(
+        self, values: Mapping[bytes, Sequence[Write]], least_ms: int, most_ms: int
+    ) -> Job[dict[bytes, list[bytes]]]:
+        hashes = [name for name, value in values.items() if _field_count(value)]
+        found = (yield from times_left(self._transactions, hashes)) if hashes else {}
+        own = {name: {one for one, left in found[name].items() if least_ms <= left <= most_ms} for name in found}
+        missing = {name: fields - _field_names(values[name]) for name, fields in own.items() if fields}
+        return {name: sorted(fields) for name, fields in missing.items() if fields}
 
     def missing(self, checks: Sequence[Write]) -> Job[list[bytes]]:
         replies = yield from self._transactions.one_by_one([(one[DATABASE], one[COMMAND]) for one in checks], 2)

@@ -49,6 +49,11 @@ def field_count(dump: bytes, listpack_elements: ListpackReader) -> int | None:
     return None
 
 
+def field_names(dump: bytes, listpack_elements: ListpackReader) -> set[bytes]:
+    """Return the fields of a payload that has a `field_count`."""
+    return {name for name, _, _ in _fields(dump, listpack_elements)}
+
+
 def valkey_deadlines(dump: bytes) -> Iterator[tuple[bytes, int]]:
     """Yield each field of a valid payload of Valkey's type with its expiry, or 0. Yield nothing for any other type."""
     if valkey_field_count(dump):
@@ -74,7 +79,12 @@ def _fields(body: bytes, listpack_elements: ListpackReader) -> Iterator[Field]:
         words = listpack_elements(string_at(body, 1 + TIME.size)[0])
         yield from zip(words[::3], words[1::3], map(int, words[2::3]), strict=True)
         return
-    count, at = length_at(body, 1 if kind == VALKEY_TABLE else 1 + TIME.size)
+    if kind == PLAIN_LISTPACK:
+        words = listpack_elements(string_at(body, 1)[0])
+        yield from ((name, value, 0) for name, value in zip(words[::2], words[1::2], strict=True))
+        return
+    count, at = length_at(body, 1 + TIME.size if kind == REDIS_TABLE else 1)
+    expires_ms = 0
     for _ in range(count):
         if kind == REDIS_TABLE:
             after_ms, at = length_at(body, at)

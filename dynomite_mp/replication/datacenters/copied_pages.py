@@ -84,7 +84,7 @@ class CopiedPage(Arrivals):
             if page.sent is not None and (verdict.sends or key in page.sent):
                 page.sent.add(key)  # its first value may have replaced this one in the other datacenters
                 verdict = verdict._replace(sends=True)
-            if verdict.sends:
+            if verdict.sends or (verdict.takes and key in page.kept_fields):
                 self.to_send[key] = is_asked and verdict.marks is None, WHOLE
             self._values |= {key: False} if verdict.takes else {}
             if verdict.marks is None:
@@ -95,6 +95,7 @@ class CopiedPage(Arrivals):
             ours.contains = verdict.marks.contains
             reply = copied_reply(key, verdict.marks, lifetimes.of(key, now).packed)
             taken = [rules.deletion(key)] if rules and verdict.deletes else self._with_repeats(writes, window, verdict)
+            taken = [*taken, *page.kept_fields.get(key, ())]
             merged.append((taken if verdict.takes else [], values.clock, reply, FROM_REMOTE_VALUE))
         return [(plain, values.clock, PLAIN_REPLY, FROM_REMOTE_VALUE), *merged] if plain else merged
 

@@ -75,6 +75,8 @@ class Page(NamedTuple):
     deferrals: Deferrals | None = None
     kept: Collection[bytes] = ()
     """The shard's values of these keys stay; see early_expiry.py."""
+    kept_fields: Mapping[bytes, Sequence[Write]] = {}
+    """These writes follow a taken value and the repeated writes, whose effects they already have."""
     result: Mapping[int, int] = {}
     """Of the last page: the origins that complete the catch-up."""
 

@@ -7,6 +7,8 @@ entries, so the clock of an entry or a page shows which deadlines may have passe
 Invariant: a value that is missing a key or fields with such deadlines replaces the shard's own value only if it has a
 new write, or if the shard has asked its sender for it. Otherwise the shard sends its own value in return. The value
 with more fields wins on both sides, so that exchange ends.
+
+Invariant: a hash that may have new writes always brings them. If an operator keeps the shard's fields, they are added.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,7 +17,7 @@ from dynomite_mp.datastore.interface import Datastore, Job
 from dynomite_mp.protocol.log.entries import Write
 from dynomite_mp.replication.datacenters import reloads
 from dynomite_mp.replication.datacenters.repeats import is_removal
-from dynomite_mp.replication.datacenters.shipper import Shipper
+from dynomite_mp.replication.datacenters.shipper import Shipper, by_first_key
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
 
@@ -42,10 +44,34 @@ def expiring(
 
 
 def incomplete(
-    datastore: Datastore, values: Mapping[bytes, Sequence[Write]], until_ms: int, now_ms: int, least_ms: int = 0
+    datastore: Datastore, values: Mapping[bytes, Sequence[Write]], until_ms: int, now_ms: int
 ) -> Job[set[bytes]]:
     """Return the `expiring` keys whose sent values are removals, or have fewer fields."""
-    keys = [key for key, value in values.items() if is_removal(datastore, value)]
+    keys = list(removals(datastore, values))
     if datastore.partial_values is not None:
         keys += yield from datastore.partial_values.with_more_fields(values)
-    return (yield from expiring(datastore, keys, until_ms, now_ms, least_ms))
+    return (yield from expiring(datastore, keys, until_ms, now_ms))
+
+
+def removals(datastore: Datastore, values: Mapping[bytes, Sequence[Write]]) -> dict[bytes, Sequence[Write]]:
+    return {key: value for key, value in values.items() if is_removal(datastore, value)}
+
+
+def missing_fields(
+    datastore: Datastore, values: Mapping[bytes, Sequence[Write]], until_ms: int, now_ms: int, least_ms: int = 0
+) -> Job[dict[bytes, list[bytes]]]:
+    """Return the fields with a deadline up to that time that the sent hashes are missing. If those may have new writes,
+    the number of their fields shows nothing."""
+    if datastore.partial_values is None:
+        return {}
+    return (yield from datastore.partial_values.missing_from(values, least_ms, until_ms - now_ms))
+
+
+def writes_of(
+    datastore: Datastore, fields: Mapping[bytes, Sequence[bytes]], now_ms: int
+) -> Job[dict[bytes, list[Write]]]:
+    """Return the writes that add these fields of the shard to another value, and leave its key's deadline alone."""
+    if datastore.partial_values is None or not fields:
+        return {}
+    writes = yield from datastore.partial_values.read(fields, now_ms)
+    return {key: own[:-1] for key, own in by_first_key(writes).items()}

@@ -72,7 +72,9 @@ class Floors:
         if self.missing(source):
             mine = self._positions.now(source.remote.place)
             rows = {key: value for key, value, marks in values.rows if not Marks.unpacked(marks).known_beyond(mine)}
-            if (yield from early_expiry.incomplete(self._copy.datastore, rows, until_ms, self._env.wall_ms(), SOON_MS)):
+            datastore, times = self._copy.datastore, (until_ms, self._env.wall_ms(), SOON_MS)
+            keys = yield from early_expiry.expiring(datastore, list(early_expiry.removals(datastore, rows)), *times)
+            if keys or (yield from early_expiry.missing_fields(datastore, rows, *times)):
                 self._has_expired.add(source)
 
     def keeps_lost(self, source: Shipper) -> bool:

@@ -59,23 +59,33 @@ def with_kept_keys(
     env: Environment, copy: LocalCopy, page: Page, marks: Mapping[bytes, Marks], source: Shipper, place: int,
     floors: Floors,
 ) -> Job[Page]:  # fmt: skip
-    """Name the keys whose own values stay; see early_expiry.py. Set aside the others that may lose something to an
+    """Name the keys and fields that stay; see early_expiry.py. Set aside the others that may lose something to an
     early expiry. `place` is the shard's, and `marks` are those of its keys."""
     until_ms = early_expiry.doubted_until_ms(env, copy, source, place, page.values.clock)
     if not (until_ms and page.has_history) or page.mode in (Mode.ADDS, Mode.RELOADS):
         return page
     rows = [(key, value, Marks.unpacked(packed)) for key, value, packed in page.values.rows]
-    unwritten = dict[bytes, Sequence[Write]]()
+    unwritten, forgotten = dict[bytes, Sequence[Write]](), dict[bytes, Sequence[Write]]()
     for key, value, theirs in rows if page.mode is Mode.MERGES else ():
         mine = joined(page.mine, marks[key].contains) if key in marks else page.mine
-        may_be_written = not floors.keeps_lost(source) and (theirs.unseen(mine) or not covers(mine, page.values.floor))
-        if not (theirs.known_beyond(mine) or may_be_written or copy.missing.supplier_of(key)):
+        if theirs.known_beyond(mine) or copy.missing.supplier_of(key):
+            continue
+        if covers(mine, page.values.floor) and not theirs.unseen(mine):
             unwritten[key] = value
-    kept = yield from early_expiry.incomplete(copy.datastore, unwritten, until_ms, env.wall_ms())
+        elif floors.keeps_lost(source):
+            forgotten[key] = value
+    datastore, now_ms = copy.datastore, env.wall_ms()
+    unwritten |= early_expiry.removals(datastore, forgotten)
+    kept = yield from early_expiry.incomplete(datastore, unwritten, until_ms, now_ms)
+    fields = yield from early_expiry.missing_fields(datastore, forgotten, until_ms, now_ms)
     if lost_ms := reloads.expired_until_ms(env, copy, source, place):
-        values = (value for key, value, theirs in rows if key not in kept and not theirs.has_overwrite(page.mine))
-        yield from set_aside_expired(env, copy, [write for value in values for write in value], lost_ms)
-    return page._replace(kept=kept)
+        taken = (row for row in rows if row[0] not in kept and row[0] not in fields)
+        values = {key: value for key, value, theirs in taken if not theirs.has_overwrite(page.mine)}
+        hashes = yield from early_expiry.missing_fields(datastore, values, lost_ms, now_ms, 2 * env.limits.skew_ms)
+        yield from set_aside_values(env, copy, list(hashes), are_conflicts=True)
+        others = [write for key, value in values.items() if key not in hashes for write in value]
+        yield from set_aside_expired(env, copy, others, lost_ms)
+    return page._replace(kept=kept, kept_fields=(yield from early_expiry.writes_of(datastore, fields, now_ms)))
 
 
 def _created_again(copy: LocalCopy, page: Page, removed: Container[bytes]) -> list[bytes]:

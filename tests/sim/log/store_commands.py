@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import msgpack
 
+from dynomite_mp.protocol.redis import field_expiry
 from dynomite_mp.protocol.redis.script_notes import noting
 
 Words = Sequence[bytes]
@@ -493,9 +494,6 @@ def _type(keys: Keys, key: bytes) -> bytes:
     return b"+%b\r\n" % TYPES[type(keys.get(key))]
 
 
-HASH_HEAD, COUNTED_HEAD = b"(b'hash', ", b"\x18" + bytes(8)  # as in Redis, the number of fields follows the latter
-
-
 @command("DUMP")
 def _dump(keys: Keys, key: bytes) -> bytes:
     value = keys.get(key)
@@ -504,8 +502,9 @@ def _dump(keys: Keys, key: bytes) -> bytes:
     elements = value.items() if isinstance(value, Mapping) else value
     plain = value if isinstance(value, bytes | list) else [*value] if isinstance(value, Stream) else sorted(elements)
     dump = repr((TYPES[type(value)], plain)).encode()
-    if keys.has_field_deadlines and isinstance(value, dict) and len(value) < 64:
-        dump = dump.replace(HASH_HEAD, COUNTED_HEAD + bytes([len(value)]), 1)
+    if keys.has_field_deadlines and isinstance(value, dict):  # as in Redis, but without a valid footer
+        fields = [(field, bytes(one), deadline_of(one)) for field, one in plain]
+        dump = (b"".join(field_expiry._as_redis(fields)) + b" " * field_expiry.FOOTER.size).ljust(len(dump))
     return bulk(dump)
 
 
@@ -514,8 +513,10 @@ def _restore(keys: Keys, key: bytes, ttl: bytes, dump: bytes, *options: bytes) -
     names = [option.upper() for option in options]
     if keys.get(key) is not None and b"REPLACE" not in names:
         return b"-BUSYKEY Target key name already exists.\r\n"
-    dump = HASH_HEAD + dump[len(HASH_HEAD) :] if dump.startswith(COUNTED_HEAD) else dump
-    kind, plain = ast.literal_eval(dump.decode())
+    if dump[0] == field_expiry.REDIS_TABLE:
+        kind, plain = TYPES[dict], [(field, (one, at_ms)) for field, one, at_ms in field_expiry._fields(dump, list)]
+    else:
+        kind, plain = ast.literal_eval(dump.decode())
     make = next(one for one, name in TYPES.items() if name == kind)
     if make is dict:
         plain = [(field, until(*one) if isinstance(one, tuple) else one) for field, one in plain]

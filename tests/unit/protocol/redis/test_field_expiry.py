@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynomite_mp.protocol.redis.field_expiry import _fields, converted, field_count
+from dynomite_mp.protocol.redis.field_expiry import _fields, converted, field_count, field_names
 from dynomite_mp.protocol.redis.plain_values import fitted, listpack_elements
 from dynomite_mp.protocol.redis.requests import request
 from dynomite_mp.protocol.redis.snapshot import crc64
@@ -28,6 +28,7 @@ def test_every_format_becomes_each_of_the_two_with_the_same_fields(dump, last, f
 )  # fmt: skip
 def test_the_fields_of_every_format_are_counted(dump, count):
     assert field_count(dump, listpack_elements) == count
+    assert not count or field_names(dump, listpack_elements) == ({b"f"} if count == 1 else {b"a", b"b", b"c"})
 
 
 def test_a_datastore_that_has_refused_one_format_is_sent_the_other():

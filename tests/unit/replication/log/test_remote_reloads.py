@@ -2,10 +2,14 @@
 
 import pytest
 
-from tests.sim.log.datacenters import call, datacenters
+from dynomite_mp.protocol.log.messages import Decide
+from tests.sim.log.datacenters import call, datacenters, settle_all
 from tests.sim.log.runs import partition
-from tests.sim.log.scripts import stored
+from tests.sim.log.scripts import conflicts_in, stored
+from tests.sim.log.store_commands import Keys
 from tests.unit.replication.log.test_catch_up import write
+from tests.unit.replication.log.test_deferrals import LOG, overflow
+from tests.unit.replication.log.test_lost_by_one_datacenter import overflow_table
 
 
 @pytest.mark.parametrize("is_ahead", [True, False])
@@ -51,3 +55,42 @@ def test_a_key_still_waits_only_for_its_reload_after_a_restart():
     assert missing().awaits_reload(b"k")
     heal()
     assert world.run(20, lambda: stored(cache, "k") == b"v")
+
+
+def with_early_fields(monkeypatch):
+    """The source has written three hashes during a partition, and has then lost their field `token` to its clock."""
+    monkeypatch.setattr(Keys, "has_field_deadlines", True)
+    world, source, other = datacenters(limits=LOG)
+    for key in ("changed", "grown", "both"):
+        write(other, f"HSET {key} n 0", f"HSETEX {key} PXAT {other.wall_us() // 1000 + 900_000} FIELDS 1 token 5")
+    world.run(3)
+    heal = partition(world, [other.member])
+    write(source, "HINCRBY changed n 100", f"HSET grown new {'v' * 50}", "HINCRBY both n 100")
+    write(other, "HINCRBY both token 1", "HINCRBY both n 1")
+    source.clock_offset_us = 1_200_000_000
+    world.run(3)
+    return world, source, other, heal
+
+
+def test_the_fields_that_an_operator_keeps_undo_no_write_of_other_fields(monkeypatch):
+    world, source, other, heal = with_early_fields(monkeypatch)
+    overflow_table(source)
+    heal()
+    world.run(10)
+    other.happen(other._life, other.node.decide, Decide(leader=other.member))
+    world.run(3)
+    source.clock_offset_us = 0
+    world.run(5)
+    settle_all(world)
+    for one in (source, other):
+        assert stored(one, "changed") == {b"n": b"100", b"token": b"5"}
+        assert stored(one, "grown") == {b"n": b"0", b"new": b"v" * 50, b"token": b"5"}
+        assert stored(one, "both") == {b"n": b"101", b"token": b"6"}
+
+
+def test_a_hash_that_loses_a_field_to_a_larger_value_is_set_aside(monkeypatch):
+    world, source, other, heal = with_early_fields(monkeypatch)
+    overflow(source)
+    heal()
+    world.run(10)
+    assert b"token" not in stored(other, "grown") and b"grown" in conflicts_in(world)
