@@ -24,7 +24,7 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 
 def doubted_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: int, clock: int) -> int:
     """Return the latest deadline that may have passed early for a value that was sent at that clock, or 0."""
-    is_ahead = clock // 1000 > env.wall_ms() + env.limits.skew_ms and reloads.keeps_all_keys(env, copy)
+    is_ahead = clock // 1000 > env.wall_ms() + env.limits.skew_ms and reloads.keeps_all_keys(copy)
     return max(reloads.expired_until_ms(env, copy, source, place), clock // 1000 if is_ahead else 0)
 
 

@@ -66,7 +66,7 @@ class Floors:
         """Block the round's source if its next page is missing something that it has either expired early, or deleted
         by a write below its floor."""
         source, values = own.sources[0].shipper, own.arrived[own.index]
-        if own.mode is not Mode.MERGES or not (until_ms := self._expired_until_ms(source)):
+        if own.mode is not Mode.MERGES or self._env.limits.is_cache or not (until_ms := self._expired_until_ms(source)):
             return
         self.note(source, values.floor)
         if self.missing(source):

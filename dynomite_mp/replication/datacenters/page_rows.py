@@ -78,7 +78,7 @@ def with_kept_keys(
     unwritten |= early_expiry.removals(datastore, forgotten)
     kept = yield from early_expiry.incomplete(datastore, unwritten, until_ms, now_ms)
     fields = yield from early_expiry.missing_fields(datastore, forgotten, until_ms, now_ms)
-    if lost_ms := reloads.expired_until_ms(env, copy, source, place):
+    if not env.limits.is_cache and (lost_ms := reloads.expired_until_ms(env, copy, source, place)):
         taken = (row for row in rows if row[0] not in kept and row[0] not in fields)
         values = {key: value for key, value, theirs in taken if not theirs.has_overwrite(page.mine)}
         hashes = yield from early_expiry.missing_fields(datastore, values, lost_ms, now_ms, 2 * env.limits.skew_ms)

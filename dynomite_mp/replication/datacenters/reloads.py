@@ -59,14 +59,14 @@ def evicts_more(source: RemoteStatus | None, copy: LocalCopy) -> bool:
     return source is not None and source.eviction > eviction_of(copy)
 
 
-def keeps_all_keys(env: Environment, copy: LocalCopy) -> bool:
-    return not (env.limits.is_cache or copy.datastore.evicts or copy.datastore.flush_rules)
+def keeps_all_keys(copy: LocalCopy) -> bool:
+    return not (copy.datastore.evicts or copy.datastore.flush_rules)
 
 
 def expired_until_ms(env: Environment, copy: LocalCopy, source: Shipper, place: int) -> int:
     """Return the latest deadline that may have passed early at the source, or 0. `place` is this shard's. A status does
     not say how far a clock was ahead before it was corrected."""
-    if source.status is None or not keeps_all_keys(env, copy):
+    if source.status is None or not keeps_all_keys(copy):
         return 0
     theirs = source.status.origins
     if max(theirs.get(EXPIRED, 0), theirs.get(COPIED_EXPIRY, 0)) > theirs.get(slot(Slot.EXPIRED, place), 0):
@@ -79,7 +79,7 @@ def may_have_expired(env: Environment, copy: LocalCopy, source: Shipper) -> bool
     """Return whether this shard may be missing keys or fields that have not expired at the source."""
     origins, reloaded = copy.origins, copy.origins.get(slot(Slot.EXPIRED, source.remote.place), 0)
     is_due = max(origins.get(EXPIRED, 0), origins.get(COPIED_EXPIRY, 0)) > reloaded
-    return (is_due or env.clock_skews_us().get(source.target.leader, 0) > 0) and keeps_all_keys(env, copy)
+    return (is_due or env.clock_skews_us().get(source.target.leader, 0) > 0) and keeps_all_keys(copy)
 
 
 def of_page(env: Environment, copy: LocalCopy, page: Page, source: Shipper, place: int) -> dict[int, int]:

@@ -430,7 +430,8 @@ class LocalSteps:
         return [*own, *copies]
 
     def _clock_obstacle(self, cluster_map: ClusterMap) -> str:
-        skews_us = self._host.log.clock_skews_us() if self._host.log is not None and not self._limits.is_cache else {}
+        is_exempt = self._limits.is_cache and all(one.copy.datastore.flush_rules for one in self._replicas)  # memcached
+        skews_us = self._host.log.clock_skews_us() if self._host.log is not None and not is_exempt else {}
         slower = next_logs.slower_giver(cluster_map, self._store.stored.id, skews_us)
         return f"its clock is ahead of that of {slower.address}; set the clocks" if slower else ""
 

@@ -3,6 +3,7 @@
 import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
+from dynomite_mp.replication.log.ports import Limits
 from tests.sim.log.datacenters import call, datacenters, settle_all
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import conflicts_in, stored
@@ -12,9 +13,9 @@ from tests.unit.replication.log.test_deferrals import LOG, overflow
 from tests.unit.replication.log.test_lost_by_one_datacenter import overflow_table
 
 
-@pytest.mark.parametrize("is_ahead", [True, False])
-def test_a_repair_copies_nothing_from_a_datacenter_whose_clock_is_ahead(is_ahead):
-    world, source, other = datacenters()
+@pytest.mark.parametrize(("is_ahead", "persists"), [(True, True), (True, False), (False, True)])
+def test_a_repair_copies_nothing_from_a_datacenter_whose_clock_is_ahead(is_ahead, persists):
+    world, source, other = datacenters(limits=Limits(is_cache=not persists))
     write(source, "SET k v PX 1000000")
     world.run(3)
     source.clock_offset_us = 1_200_000_000 * is_ahead

@@ -5,6 +5,7 @@ import errno
 import pytest
 
 from dynomite_mp.ipc.bulletin import LOSS
+from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.status import status_of
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log import runs
@@ -38,9 +39,9 @@ def test_the_warning_about_lost_writes_follows_the_keys_until_it_is_accepted():
 
 
 @pytest.mark.parametrize(("racks", "remote"), [(2, []), (1, [(1, 1)])], ids=["racks", "datacenters"])
-@pytest.mark.parametrize("is_paused", [False, True])
-def test_the_last_node_with_a_right_clock_is_not_removed(racks, remote, is_paused):
-    world = MovingWorld(1, racks, remote=remote, delay_ms=10)
+@pytest.mark.parametrize(("is_paused", "persists"), [(False, True), (True, True), (False, False)])
+def test_the_last_node_with_a_right_clock_is_not_removed(racks, remote, is_paused, persists):
+    world = MovingWorld(1, racks, limits=Limits(is_cache=not persists), remote=remote, delay_ms=10)
     world.start()
     assert world.run(10, world.is_settled), described(world)
     ahead, right = world.machines.values()
