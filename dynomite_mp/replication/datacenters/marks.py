@@ -53,7 +53,7 @@ Seen = dict[int, int]
 VALUE_CONTAINS, VALUE_LIFETIME, VALUE_KEY, VALUE_MARKS = range(4)
 # The fields of the content of a WANTED write. That of a SENT_VALUE write has its lifetime at the same place.
 WANTED_PLACE, WANTED_IS_NEEDED, WANTED_FORM, WANTED_LIFETIME, WANTED_IS_RELOAD = range(5)
-LIFETIME_COMPLETE, LIFETIME_CHANGED, LIFETIME_DEADLINE = 1, 3, 4  # see Lifetime.packed
+LIFETIME_CREATED, LIFETIME_COMPLETE, LIFETIME_CHANGED, LIFETIME_DEADLINE = 0, 1, 3, 4  # see Lifetime.packed
 LIFETIME_AWAITED, LIFETIME_WRITTEN = 8, 9  # see sent_lifetime; release 0.3.0 ignores them
 
 

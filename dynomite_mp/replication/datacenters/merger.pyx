@@ -31,7 +31,7 @@ cdef class Arrived:
     cdef readonly object place
     cdef readonly dict seen
     cdef dict present
-    cdef set absent
+    cdef readonly set absent
     cdef bint is_early
 
     def __init__(self, origin, number, clock, dict seen not None, dict present not None, absent, bint is_early):

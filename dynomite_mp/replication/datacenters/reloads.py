@@ -30,7 +30,7 @@ log = logging.getLogger("dynomite_mp.io")
 
 NO_REPAIR: Final = (
     "a repair leaves %d keys alone, because %s is unreachable or may have lost keys to a wrong clock or to eviction; "
-    "run it again when `health` is HEALTHY"
+    "check `health` and that datacenter's eviction policy"
 )
 EVICTED, BEGUN, RELOADED = slot(Slot.EVICTED), slot(Slot.EVICTED, 1), slot(Slot.EVICTED, 2)
 EXPIRED: Final = slot(Slot.EXPIRED)
@@ -103,13 +103,11 @@ def repair_requests(
 ) -> list[Write]:
     """Ask for the keys that a repair has found to be right at these sources. `place` is the shard's.
 
-    A source that may be missing keys is no whole copy, however many replicas agree with it. Only while a datastore
-    evicts does it tell a repair which keys it may have evicted."""
+    A source that may be missing keys is no whole copy, however many replicas agree with it."""
     requests: list[Write] = []
     for source in sources:
         status, own = source.status, list(filter(env.host.keys_in(source.remote.shard), keys))
-        is_reloading = status is not None and status.eviction == Eviction.EARLIER and evicts_more(status, copy)
-        if status is not None and not (is_reloading or expired_until_ms(env, copy, source, place)):
+        if status is not None and not (evicts_more(status, copy) or expired_until_ms(env, copy, source, place)):
             requests += [request(copy, key, source.remote.place) for key in own]
         elif own:
             log.warning(NO_REPAIR, len(own), source.remote.datacenter)

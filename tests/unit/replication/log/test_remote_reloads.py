@@ -95,3 +95,56 @@ def test_a_hash_that_loses_a_field_to_a_larger_value_is_set_aside(monkeypatch):
     heal()
     world.run(10)
     assert b"token" not in stored(other, "grown") and b"grown" in conflicts_in(world)
+
+
+def after_writes_of_an_evicted_key(first, later, count, gap_s, *, is_cache_last):
+    world, cache, whole, *others = datacenters(count)
+    cache.store.evicts = True
+    cache.kill()
+    cache.start()
+    world.run(3)
+    write(whole, first)
+    world.run(3)
+    cache.store.evict(b"k")
+    heal = partition(world, [cache.member]) if gap_s else lambda: None
+    world.run(gap_s)
+    for one in (whole, cache) if is_cache_last else (cache, whole):
+        write(one, later.replace("V", "1" if one is cache else "2"))
+        world.run(0.002)
+    heal()
+    world.run(3)
+    settle_all(world)
+    values = [stored(one, "k") for one in (cache, whole, *others)]
+    assert values == values[:1] * count
+    return world, values[0]
+
+
+@pytest.mark.parametrize("is_cache_last", [True, False])
+@pytest.mark.parametrize(("count", "gap_s"), [(2, 0), (2, 2.5), (3, 0), (3, 2.5)])
+@pytest.mark.parametrize(
+    ("first", "later", "expected"),
+    [("SET k 120", "INCRBY k V", b"123"), ("RPUSH k 3", "RPUSH k V", [b"1", b"2", b"3"]),
+     ("SADD k 3", "SADD k V", [b"1", b"2", b"3"]), ("HSET k 3 v", "HSET k V v", [b"1", b"2", b"3"])],
+)  # fmt: skip
+def test_concurrent_writes_of_an_evicted_key_keep_its_older_part(first, later, expected, count, gap_s, is_cache_last):
+    world, value = after_writes_of_an_evicted_key(first, later, count, gap_s, is_cache_last=is_cache_last)
+    assert sorted(value) == sorted(expected) and not conflicts_in(world)
+
+
+@pytest.mark.parametrize("is_cache_last", [True, False])
+def test_a_whole_value_is_set_aside_if_it_loses_a_conflict_to_an_evicted_key(is_cache_last):
+    world, value = after_writes_of_an_evicted_key("SET k old", "APPEND k V", 2, 0, is_cache_last=is_cache_last)
+    assert (value, b"k" in conflicts_in(world)) == ((b"1", True) if is_cache_last else (b"old2", False))
+
+
+def test_a_repair_copies_nothing_from_a_datacenter_that_evicts():
+    world, cache, whole = datacenters()
+    cache.kill()
+    cache.store.evicts = True
+    cache.start()
+    write(whole, "SET k v")
+    world.run(4)
+    cache.store.keys.set(b"k", b"part")
+    whole.happen(whole._life, whole.node.want_keys, world.shards_by_datacenter["dc2"][0], "dc1", [b"k"])
+    world.run(3)
+    assert stored(whole, "k") == b"v"
