@@ -17,7 +17,7 @@ with the latest of those writes is asked for its whole value:
     the same, and the key waits for a value           WANTED as needed, to its supplier, unless the request is needed
     the same, and the latest write was skipped        WANTED, to that writer, unless the writer itself needs the key;
                                                       a needed value is sent after all if that writer has not answered
-    a cache sends a missing key, or creates it anew   SENT_VALUE in return (see page_rows.py)
+    a cache sends a value unasked, or would be asked  SENT_VALUE instead (see evicted_keys.py)
     SENT_VALUE may have expired early, unasked        SENT_VALUE in return (see early_expiry.py)
     SENT_VALUE has lost more to expiry than the key   SENT_VALUE in return, as needed by its sender (see lifetime.pyx)
     SENT_VALUE arrives and has seen all writes here   it replaces the key; if it is only an offer, WANTED as a whole
@@ -64,9 +64,9 @@ from dynomite_mp.protocol.log.messages import CatchingUp, RemoteStatus
 from dynomite_mp.protocol.log.packing import pack
 from dynomite_mp.replication.datacenters import early_expiry, reloads, repeats
 from dynomite_mp.replication.datacenters.doubted_values import has_lost_entries, has_unclaimed_copies
+from dynomite_mp.replication.datacenters.evicted_keys import EvictedKeys
 from dynomite_mp.replication.datacenters.lifetime import Lifetime, is_of_exact_value, sent_lifetime
 from dynomite_mp.replication.datacenters.marks import (
-    LIFETIME_CREATED,
     WANTED_FORM,
     WANTED_IS_NEEDED,
     WANTED_LIFETIME,
@@ -91,7 +91,6 @@ from dynomite_mp.replication.datacenters.write_times import EntryClock, Run
 from dynomite_mp.replication.log.entry_log import UNLIMITED
 from dynomite_mp.replication.log.environment import Environment
 from dynomite_mp.replication.log.local_copy import LocalCopy
-from dynomite_mp.replication.log.saved_values import set_aside_values
 
 OFFERED_BYTES: Final = 4096
 WRITES_READ_PER_PAUSE: Final = 5000
@@ -123,7 +122,7 @@ class Arrivals:
         self._stale = StaleValues(copy.missing, self._merger, absent)
         self._sender: Arrived | None = None
         self.source: Shipper | None = None  # of the entries
-        self._marks_all, self._evicted = False, set[bytes]()
+        self._marks_all, self.evicted = False, EvictedKeys(env, copy, window, self._merger)
         self._early: set[bytes] = set()  # see early_expiry.incomplete
         self.doubted: set[bytes] = set()  # the sender's values of these keys may be missing a write; see rollbacks.py
         self._reloaded: set[bytes] = set()  # the keys of `_values` that have waited for a reload
@@ -150,8 +149,7 @@ class Arrivals:
             entry.time = time
             if sent := [write for write in writes if write[KIND] == SENT_VALUE]:
                 yield from self._find_early(entry, sent)
-            if entry.absent and reloads.evicts_more(self._status, self._copy):
-                self._find_evicted(entry, writes)
+            self.evicted.note_writes(entry, writes)
             yield from self._merger.read_ahead(entry, writes, WRITES_READ_PER_PAUSE)
             if merged := self._merge_run(entry, writes, values, has_marks=bool(marks)):
                 operations.append((merged, time, b"", FROM_REMOTE))
@@ -215,6 +213,7 @@ class Arrivals:
             self._want(entry, key, entry.place, True)
             return []
         self._want(entry, key, entry.place, False)
+        self.evicted.note_unmerged(key)
         unseen = marks.unseen(seen := {**entry.seen, entry.origin: entry.number})
         if is_replaced := marks.has_overwrite(seen):  # the sender's value would then undo a deletion
             entry = entry.without_keys()
@@ -283,39 +282,16 @@ class Arrivals:
             values = {write[KEYS][0]: value for write in sent if (value := unpack(write[EXPECTED])[1])}
             self._early = yield from early_expiry.incomplete(self._datastore, values, until_ms, self._merger.now_ms)
 
-    def _find_evicted(self, entry: Arrived, writes: Sequence[Write]) -> None:
-        """Note the keys that the sender has created anew, unless a concurrent write has created them here too."""
-        changed = (one[KEYS][0] for one in writes if one[KIND] in (MODIFY, CREATE) and len(one[KEYS]) == 1)
-        for key in entry.absent.intersection(changed):
-            unseen = (self._window.keys.get(key) or KeyWindow()).unseen(entry.origin, entry.seen)
-            created = self._merger.lifetimes.of(key, self._now_us).packed[LIFETIME_CREATED]
-            if all(created < item.clock for item in unseen):
-                self._evicted.add(key)
-
-    def _keep_evicted(self, sender: int, present: Collection[bytes]) -> Job[list[bytes]]:
-        """The sender's value of such a key is only a part, so it must not settle a conflict. Return the keys that the
-        shard sends instead. A key that waits for a skipped write is set aside."""
-        keys = [key for key in sorted(self._evicted) if self._merger.expected.get(key) is None]
-        skipped = {key for key in keys if (self._window.keys.get(key) or KeyWindow()).skipped}
-        waiting = [key for key in keys if key in skipped or self._missing.supplier_of(key)]
-        if not self._env.limits.is_cache:
-            yield from set_aside_values(self._env, self._copy, list(waiting), are_conflicts=True)
-        kept = sorted(set(keys).intersection(present).difference(waiting))
-        for key in kept:
-            if self._merger.to_want.get(key, ())[:WANTED_FORM] == (sender, False):
-                del self._merger.to_want[key]
-        return kept
-
     def _may_be_lost(self, entry: Arrived, key: bytes, fields: SentValue) -> bool:
-        """Return whether the sender says unasked that the key or some fields are missing, and may have evicted them or
-        expired them early. Its deletions arrive as writes."""
+        """Return whether the sender sends the value unasked, and may have evicted the key or expired some of it
+        early. Its deletions arrive as writes."""
         _, writes, _, _ = fields
-        is_evicted = reloads.evicts_more(self._status, self._copy) and repeats.is_removal(self._datastore, writes)
-        if not (is_evicted or key in self._early):
+        if not (entry.place in self.evicted.places or key in self._early):
             return False
         window, supplier = self._window.keys.get(key) or KeyWindow(), self._missing.supplier_of(key)
         if supplier == entry.place or window.has_asked_in_vain(entry.place, UNLIMITED):
             return False
+        is_evicted = entry.place in self.evicted.places and repeats.is_removal(self._datastore, writes)
         is_asked = self._merger.to_want.get(key, (0,))[WANTED_PLACE] == entry.place
         return is_evicted or not (is_asked or supplier in self._absent or key in self.doubted)
 
@@ -439,8 +415,6 @@ class Arrivals:
                 self._want(entry, key, sender, False)  # it may exist only because its deadline was lost with a field
             elif has_existed is False and key in present and not self._is_filling:
                 unasked[key] = True, WHOLE
-        if self._evicted and not self._is_filling:
-            unasked |= dict.fromkeys((yield from self._keep_evicted(sender, present)), (True, WHOLE))
         if existing := {key for key in failed if self._values.get(key)}:
             existing.difference_update((yield from datastore.missing(sorted(existing))))
         for key in failed:
@@ -450,6 +424,9 @@ class Arrivals:
                 self._merger.reload(entry, key, sender, PORTABLE)
             else:
                 self._want(entry, key, sender, True, PORTABLE if key in self._values else WHOLE, key in doubtful)
+        if self.evicted.places and not (self._is_filling or self._is_copying):
+            sent = yield from self.evicted.settle(present)
+            unasked |= {key: max(how, unasked.get(key, how)) for key, how in sent.items()}
         self.to_send = {key: how for key, how in unasked.items() if not self._missing.supplier_of(key)} | self.to_send
         for key, (_, is_incomplete, _) in self._merger.to_want.items():
             is_needed, _ = self.to_send.get(key, (True, WHOLE))

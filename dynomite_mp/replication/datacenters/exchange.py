@@ -418,7 +418,9 @@ class Peering:
     def _new_arrivals(self, kind: type[A], *, is_filling: bool) -> A:
         own, absent = self._positions.origin, list(filter(self.catch_up.is_absent, self._by_place))
         others = self._supplier.last_read, self._entry_clock, self._seen_by
-        return kind(self._copy, self.history, own, self._env, absent, *others, is_filling=is_filling)
+        new = kind(self._copy, self.history, own, self._env, absent, *others, is_filling=is_filling)
+        new.evicted.places = [at for at, one in self._by_place.items() if reloads.evicts_more(one.status, self._copy)]
+        return new
 
     def merge(
         self, arrivals: Arrivals | None, origin: int, request: Request, origins: dict[int, int]

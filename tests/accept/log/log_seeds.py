@@ -31,6 +31,7 @@ from tests.sim.log import (
     rolling_partitions,
     single_writers,
     sparse_writes,
+    steady_eviction,
     wrong_clocks,
 )
 from tests.sim.log.mutants import MUTANTS
@@ -69,6 +70,7 @@ WIDE = {
     "mixed_eviction": mixed_eviction.problems_of,
     "copies_with_deadlines": copies_with_deadlines.problems_of,
     "early_expiries": early_expiries.problems_of,
+    "steady_eviction": steady_eviction.problems_of,
     "mixed_levels": mixed_levels.problems_of,
     "outages": outages.problems_of,
     "overflows": overflows.problems_of,

@@ -4,6 +4,7 @@ import pytest
 
 from dynomite_mp.protocol.log.messages import Decide
 from dynomite_mp.replication.log.ports import Limits
+from tests.sim.log import steady_eviction
 from tests.sim.log.datacenters import call, datacenters, settle_all
 from tests.sim.log.runs import partition
 from tests.sim.log.scripts import conflicts_in, stored
@@ -135,6 +136,27 @@ def test_concurrent_writes_of_an_evicted_key_keep_its_older_part(first, later, e
 def test_a_whole_value_is_set_aside_if_it_loses_a_conflict_to_an_evicted_key(is_cache_last):
     world, value = after_writes_of_an_evicted_key("SET k old", "APPEND k V", 2, 0, is_cache_last=is_cache_last)
     assert (value, b"k" in conflicts_in(world)) == ((b"1", True) if is_cache_last else (b"old2", False))
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_a_datacenter_that_keeps_evicting_costs_the_others_no_addition(seed):
+    assert steady_eviction.problems_of(seed) == []
+
+
+@pytest.mark.parametrize(("text", "expected"), [("HINCRBY k f 1", {b"f": b"8", b"old": b"1"}), ("SADD k m", {b"m"})])
+def test_one_write_of_an_evicted_hash_is_merged_or_sets_the_hash_aside(text, expected, monkeypatch):
+    monkeypatch.setattr(Keys, "has_field_deadlines", True)
+    world, cache, whole = datacenters()
+    cache.kill()
+    cache.store.evicts = True
+    cache.start()
+    write(whole, "HSET k f 7 old 1")
+    world.run(4)
+    cache.store.evict(b"k")
+    write(cache, f"HSETEX other PXAT {cache.wall_us() // 1000 + 900_000} FIELDS 1 f 1", text)
+    world.run(3)
+    assert [stored(one, "k") for one in (cache, whole)] == [expected] * 2
+    assert (b"k" in conflicts_in(world)) == text.startswith("SADD")
 
 
 def test_a_repair_copies_nothing_from_a_datacenter_that_evicts():
