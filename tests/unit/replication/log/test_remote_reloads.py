@@ -98,11 +98,17 @@ def test_a_hash_that_loses_a_field_to_a_larger_value_is_set_aside(monkeypatch):
     assert b"token" not in stored(other, "grown") and b"grown" in conflicts_in(world)
 
 
-def after_writes_of_an_evicted_key(first, later, count, gap_s, *, is_cache_last):
-    world, cache, whole, *others = datacenters(count)
-    cache.store.evicts = True
+def with_cache(count=2):
+    """The first datacenter evicts."""
+    world, cache, *others = datacenters(count)
     cache.kill()
+    cache.store.evicts = True
     cache.start()
+    return world, cache, *others
+
+
+def after_writes_of_an_evicted_key(first, later, count, gap_s, *, is_cache_last):
+    world, cache, whole, *others = with_cache(count)
     world.run(3)
     write(whole, first)
     world.run(3)
@@ -146,10 +152,7 @@ def test_a_datacenter_that_keeps_evicting_costs_the_others_no_addition(seed):
 @pytest.mark.parametrize(("text", "expected"), [("HINCRBY k f 1", {b"f": b"8", b"old": b"1"}), ("SADD k m", {b"m"})])
 def test_one_write_of_an_evicted_hash_is_merged_or_sets_the_hash_aside(text, expected, monkeypatch):
     monkeypatch.setattr(Keys, "has_field_deadlines", True)
-    world, cache, whole = datacenters()
-    cache.kill()
-    cache.store.evicts = True
-    cache.start()
+    world, cache, whole = with_cache()
     write(whole, "HSET k f 7 old 1")
     world.run(4)
     cache.store.evict(b"k")
@@ -160,10 +163,7 @@ def test_one_write_of_an_evicted_hash_is_merged_or_sets_the_hash_aside(text, exp
 
 
 def test_a_repair_copies_nothing_from_a_datacenter_that_evicts():
-    world, cache, whole = datacenters()
-    cache.kill()
-    cache.store.evicts = True
-    cache.start()
+    world, cache, whole = with_cache()
     write(whole, "SET k v")
     world.run(4)
     cache.store.keys.set(b"k", b"part")
