@@ -16,10 +16,14 @@ LAST_COPIES: Final = (
     "the former owners' copies of the moved keys, which may be the last ones; save their datastores first, unless "
     "their logs say that the shard has its moved keys again"
 )
+NO_MAJORITY: Final = (
+    "it serves only DC_ONE, because the nodes that are declared lost leave no majority; "
+    "start empty nodes at their addresses, or see 'Remove dead nodes' in the manual's page on scaling"
+)
 
 
 def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:
-    """A shard's replicas may disagree across a partition. It is stuck only if none of them has a working leader.
+    """A shard's replicas may disagree across a partition. It is stuck only if no leader of it has a majority.
 
     `topology` is the document of /topology, or empty.
     """
@@ -34,6 +38,8 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
             own = [row for row in own if row.is_remote or shard.level in ("none", "one")]
             choices = [_choice(survey, row) for row in own if row.gives_up]
             waits_for = sorted({survey.address(one) for row in own if row.state == WAITING for one in row.nodes})
+            declared = {one for row in rows.get((dc, shard.name), ()) if row.state == DECLARED for one in row.nodes}
+            declared &= {row.address for row in shard.replicas if row.role == "unreachable"}
             if own:
                 stuck.append({"datacenter": dc, "shard": shard.name, "reason": own[0].reason})
                 stuck[-1] |= {"waits_for": waits_for, "choices": choices}
@@ -42,6 +48,9 @@ def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, 
                 reason = "no replica is reachable; start its nodes, with empty disks only if theirs are lost"
                 stuck.append({"datacenter": dc, "shard": shard.name, "reason": reason})
                 stuck[-1] |= {"waits_for": absent, "choices": []}
+            elif shard.level == "one" and 2 * len(declared) >= len(shard.replicas):
+                stuck.append({"datacenter": dc, "shard": shard.name, "reason": NO_MAJORITY})
+                stuck[-1] |= {"waits_for": sorted(map(survey.address, declared)), "choices": []}
     lost = {survey.address(one) for own in rows.values() for row in own if row.state == DECLARED for one in row.nodes}
     losses = [f"{dc}/{shard}" for (dc, shard), own in rows.items() if any(row.state == LOSS for row in own)]
     by_node = ((name, row) for name, report in survey.reports.items() for row in report.recoveries)

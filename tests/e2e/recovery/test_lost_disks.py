@@ -168,9 +168,10 @@ def test_recover_declares_machines_lost_and_their_replacements_join(stage):
     kill(*lost)
     wait_stuck(survivor, lost)
     assert "gives up the writes that only those nodes have" in recover(survivor)
-    assert "no shard is stuck" in recover(survivor, "--lost", ",".join(node.host for node in lost))
+    assert "gives up" not in recover(survivor, "--lost", ",".join(node.host for node in lost))
     survivor.restart()
     wait_role(survivor, "leader")
+    wait_for(lambda: "leave no majority; start empty nodes" in recover(survivor), 30, poll_s=0.2)
     for node in lost:
         damage.lose_disk(node)
         start(node)
