@@ -475,7 +475,7 @@ class CatchUp:
         origins |= (own.decision if is_first else {}) | (self._chosen.of_page(own) if mode is Mode.REPLACES else {})
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
-        page = page._replace(awaited_keys=own.awaited.get(own.index, ()))
+        page = page._replace(awaited_keys=own.awaited.get(own.index, ()), chosen_at=self._chosen.made(own, shipper))
         if is_last := self._advance(own, values):
             self._tried |= {shipper} if self._blocked else set()
             self._search.note_end(own)

@@ -37,6 +37,10 @@ class ChosenSides:
             made = self._stored(source, MADE) if is_repeated else self._copy.log.last + 1
             own.decision[self._slot(source, MADE)] = own.notices[self._slot(source, COMPLETE)] = made
 
+    def made(self, own: Round, source: Shipper) -> int:
+        """Return the first entry behind the choice that the round carries out, or 0."""
+        return own.decision.get(self._slot(source, MADE), 0)
+
     def of_page(self, own: Round) -> dict[int, int]:
         """Return the origins of the next entry, which has a page of that copy."""
         return {self._slot(source, LAST_PAGE): self._copy.log.last + 1 for source, _ in own.sources}

@@ -13,6 +13,8 @@
     the source's key has expired, and this side has      it is ignored, and the source gets the key's value
       replaced that deadline
     a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
+    an operator has chosen the source, it names a write, the value replaces the key
+      and this side's writes are from before that choice
     otherwise                                            the side with the latest write wins
 
 A shard that takes the positions of a source with a skipped write asks for that write's result too. If the shard
@@ -29,11 +31,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, Write
+from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, SEQ_BITS, Write
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
-from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.marks import Mark, Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
@@ -77,6 +79,8 @@ class Page(NamedTuple):
     """The shard's values of these keys stay; see early_expiry.py."""
     kept_fields: Mapping[bytes, Sequence[Write]] = {}
     """These writes follow a taken value and the repeated writes, whose effects they already have."""
+    chosen_at: int = 0
+    """The shard's first entry behind an operator's choice of the source, or 0."""
     result: Mapping[int, int] = {}
     """Of the last page: the origins that complete the catch-up."""
 
@@ -239,11 +243,19 @@ def _compare(
     if not (unnamed or is_doubtful or overwrites):
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
-    takes = max((mark.clock for mark in unseen), default=0) > latest
+    is_given_up = page.chosen_at and _predate_choice(page, ours.known_beyond(seen), items, own)
+    takes = max((mark.clock for mark in unseen), default=0) > (0 if is_given_up else latest)
     replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)]) if takes else overwritten
     known = _last_overwrite(theirs) if takes else _last_overwrite(ours, items, overwrites)  # to the winner
     deletes = page.is_whole is not None and replaced > known
     return Verdict(takes or deletes, kept, sends=True, deletes=deletes, may_wait=not (is_stale or page.forks))
+
+
+def _predate_choice(page: Page, marks: Mapping[int, Mark], items: Sequence[Item], own: int) -> bool:
+    """Return whether the shard itself has made all these writes, before the operator chose the source."""
+    writes = [*((one, mark.number) for one, mark in marks.items()), *((item.origin, item.number) for item in items)]
+    is_own = all(place_of(origin) == place_of(own) for origin, _ in writes)
+    return is_own and all(number % (1 << SEQ_BITS) < page.chosen_at for origin, number in writes if origin == own)
 
 
 def _last_overwrite(marks: Marks, items: Sequence[Item] = (), overwrites: Collection[int] = ()) -> int:

@@ -224,3 +224,43 @@ def test_a_copy_begins_again_only_when_all_chosen_shards_are_back():
         other.start()
         settled(world)
     assert copied(loser) == HALF_COPIED_KEYS
+
+
+@pytest.mark.parametrize("command", ["RPUSH k {}", "SET k {}"])
+@pytest.mark.parametrize("is_trimmed", [False, True], ids=["in the log", "in the table"])
+def test_a_write_of_the_chosen_side_survives_a_later_one_from_before_the_choice(command, is_trimmed):
+    world, chosen, loser = datacenters(2, limits=LIMITS)
+    heal = isolate(chosen)
+    overflow(chosen)
+    overflow(loser)
+    write(chosen, command.format("chosen"))
+    world.run(1)
+    write(loser, command.format("later"), "SET other later")
+    write(loser, *[f"SET filler {'x' * 2000}"] * (30 * is_trimmed))
+    heal()
+    assert world.run(15, lambda: choices_of(loser))
+    loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+    settled(world)
+    assert stored(loser, "k") in (b"chosen", [b"chosen"], [b"chosen", b"later"])
+    assert stored(chosen, "other") == b"later"
+
+
+def test_a_write_after_the_choice_wins_a_conflict_by_its_time():
+    world, chosen, loser = datacenters(2, limits=LIMITS)
+    heal = isolate(chosen)
+    overflow(chosen)
+    overflow(loser)
+    names = [f"k{number}" for number in range(HALF_COPIED_KEYS)]
+    write(chosen, *(f"SET {name} v" for name in names))
+    heal()
+    assert world.run(15, lambda: choices_of(loser))
+    with mock.patch.multiple(supplier, PAGE_KEYS_FIRST=1, PAGE_KEYS_MOST=1):
+        loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+        assert world.run(5, lambda: copied(loser) > 2)
+        heal = isolate(chosen)
+        world.run(3)
+        uncopied = [name for name in names if stored(loser, name) is None]
+        write(loser, *(f"SET {name} later" for name in uncopied))
+        heal()
+        settled(world)
+    assert uncopied and {stored(chosen, name) for name in uncopied} == {b"later"}

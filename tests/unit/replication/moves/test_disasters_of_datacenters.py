@@ -39,6 +39,7 @@ SEEDS = {
     "a restored replica has the prepared id of a log that a whole replica has begun under another": 1732,
     "a removed node takes writes on a new disk, with a time from before the switch": 2656,
     "a merged request hangs a datastore after the last round of faults": 3528,
+    "the side that an operator gives up has an older write with a later time": 1721,
 }
 
 
