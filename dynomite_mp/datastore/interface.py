@@ -172,6 +172,9 @@ class Conflicts(Protocol):
     def is_removal(self, write: Write) -> bool:
         """Whether it deletes its key."""
 
+    def is_trim(self, write: Write) -> bool:
+        """Whether it removes a range of elements, so that it can remove others on another value."""
+
     def merge_value(self, timestamp: int) -> bool:
         """Whether the other side's whole value wins; the timestamp is that of its last write."""
 

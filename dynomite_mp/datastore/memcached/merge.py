@@ -242,6 +242,9 @@ class ItemConflicts:
     def is_removal(self, write: Write) -> bool:
         return is_miss(write) or words_in(write[COMMAND])[0] == b"mc:delete"
 
+    def is_trim(self, write: Write) -> bool:
+        return False
+
     def merge_value(self, timestamp: int) -> bool:
         """The item that a merged change has asked for would undo this side's increments. A miss is better."""
         misses_increments = self._sender_changed != NEVER and self._incremented > self._sender_stored

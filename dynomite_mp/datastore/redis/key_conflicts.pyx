@@ -16,7 +16,7 @@ from dynomite_mp.datastore.interface import POPPED, REPEATED_MOST, UNFOLDED_MOST
 from dynomite_mp.datastore.redis.clock_checks import checks_before
 from dynomite_mp.datastore.redis.field_lifetimes import FieldLifetimes
 from dynomite_mp.datastore.redis.folding import folded
-from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, WRITTEN_KEYS
+from dynomite_mp.datastore.redis.merge import FLOAT_STEP_AT, HASH_ASSIGNS, MEANINGS, OTHER, TRIMS, WRITTEN_KEYS
 from dynomite_mp.datastore.redis.merged_fields import HAS_DEADLINE, NEEDS_VALUE, is_check, unmarked
 from dynomite_mp.datastore.redis.steps import split_name
 from dynomite_mp.datastore.redis.stream_conflicts import (
@@ -217,6 +217,9 @@ cdef class KeyConflicts:
 
     def is_removal(self, tuple write):
         return write[KIND] == OVERWRITE and PARSER.parsed(write).name in REMOVALS
+
+    def is_trim(self, tuple write):
+        return PARSER.parsed(write).name in TRIMS
 
     def deadline_checks(self, tuple write):
         if write[KIND] not in (MODIFY, CREATE) or PARSER.parsed(write).meaning.family not in REFILLED_FAMILIES:

@@ -47,6 +47,7 @@ MEANINGS: Final = {
     **dict.fromkeys((b"zremrangebylex", b"zremrangebyrank", b"zremrangebyscore"), Meaning("zset", "other")),
     **dict.fromkeys((b"hexpireat", b"hpexpireat", b"hpersist"), Meaning("hash", "other")),
 }
+TRIMS: Final = frozenset({b"ltrim", b"zremrangebylex", b"zremrangebyrank", b"zremrangebyscore"})
 WRITTEN_KEYS: Final = {
     **dict.fromkeys((b"copy", b"sort", b"georadius", b"georadiusbymember"), slice(1, None)),
     **dict.fromkeys(

@@ -219,7 +219,8 @@ class Arrivals:
             entry = entry.without_keys()
         if any(one.clock for one in unseen):  # those writes may have removed the key's last element
             self._merger.expected[key] = None
-        is_outdated = any((one.clock if write[KIND] == OVERWRITE else one.overwritten) > entry.time for one in unseen)
+        may_undo = write[KIND] == OVERWRITE or self._datastore.conflicts().is_trim(write)
+        is_outdated = any((one.clock if may_undo else one.overwritten) > entry.time for one in unseen)
         if is_outdated and write[KIND] != EXPECT:
             self._host.note_conflict(key, self._datastore.conflicts().kind(write), "dropped")
         if (rules := self._datastore.flush_rules) and all(one.overwritten <= entry.time for one in unseen):
@@ -343,14 +344,15 @@ class Arrivals:
             del self._merger.to_want[key]  # it has the writes that this transaction has skipped
         if awaited:
             self._stale.wait(entry, key, awaited, writes, is_reload=is_reload)
-        value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         standing = repeats.standing(self._datastore, window, unseen, theirs, now) if unseen and not wins else []
         if (standing or wins) and self._window.has_third and has_latest:
             self._merger.to_offer.add(key)  # the datacenters with those writes have ignored the value
+        standing = repeats.without_losers(self._datastore, window, standing) if has_latest else standing
         lifetime = lifetimes.replace(key, theirs, min((item.clock for item in standing), default=None), now)
         has_all = self._datastore.merges_every_write or not (is_needed or window.has_skipped)
         timestamp = 0 if has_all and window.items and not (marks and marks.writes) else entry.clock
         again = repeats.unexpired(self._datastore, window, standing, now // 1000)
+        value = [(MODIFY if at else OVERWRITE, *write[1:]) for at, write in enumerate(writes)]
         repeated = repeats.repeated(self._datastore, value, again, now // 1000)
         return [(repeated, timestamp, pack((seen, sent_lifetime(lifetime, False, awaited))), FROM_REMOTE_VALUE)]
 

@@ -128,11 +128,16 @@ class CopiedPage(Arrivals):
 
     def _judge_value(self, page: Page, key: bytes, value: Sequence[Write], theirs: Marks, window: KeyWindow) -> Verdict:
         """If only a floor says that the source has written the key, this side's value may already be exact."""
-        is_written = bool(theirs.known_beyond(joined(page.mine, self._marks[key].contains)))
+        new = theirs.known_beyond(joined(page.mine, self._marks[key].contains))
+        written = max((mark.clock for mark in new.values()), default=0)
         ours, asked = self._marks[key], self._missing.supplier_of(key)
         may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or asked)
         verdict = judge_doubted(page, key, theirs, ours, window, self._own, self._absent, asked, self._origins)
-        if is_written or not (verdict.repeats and may_keep):
+        if written and verdict.repeats:  # an earlier trim could remove what the source has added
+            is_trim = self._datastore.conflicts().is_trim
+            counted = [item for item in verdict.repeats if item.clock > written or not is_trim(item.write)]
+            return verdict._replace(repeats=counted)
+        if not (verdict.repeats and may_keep):
             return verdict
         is_exact = repeats.are_exact(self._datastore, value, window, verdict.repeats, page.values.seen)
         return verdict if is_exact else verdict._replace(takes=False, repeats=())

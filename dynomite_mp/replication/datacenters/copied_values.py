@@ -5,7 +5,7 @@
       result, and has no later write
     the key has no write that the value is missing       the value replaces the key, whatever the clocks say
     the log has the key's other writes, and they         the value replaces the key, and those writes are repeated on
-      only modify it                                       top of it
+      only modify it                                       top of it, except a trim before the source's write
     the same, but only a floor names a write of the      it is ignored, and the source gets the key's value
       source, and repeating may give another result
     another shard may be able to repeat one side's       it is skipped until the source has both sides; see

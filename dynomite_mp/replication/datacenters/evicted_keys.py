@@ -35,11 +35,15 @@ class EvictedKeys:
             return
         self._inexact.update(key for one in writes if len(one[KEYS]) > 1 for key in one[KEYS])
         changed = (one[KEYS][0] for one in writes if one[KIND] in (MODIFY, CREATE) and len(one[KEYS]) == 1)
-        for key in entry.absent.intersection(changed):
-            unseen = (self._window.keys.get(key) or KeyWindow()).unseen(entry.origin, entry.seen)
-            created = self._merger.lifetimes.of(key, self._merger.now_ms * 1000).packed[LIFETIME_CREATED]
-            if all(created < item.clock for item in unseen):
-                self._created.add(key)
+        self._created.update(key for key in entry.absent.intersection(changed) if self._predates(entry, key))
+        conditional = {key for one in writes if one[KIND] == CREATE for key in one[KEYS]}
+        self._merger.evicted.update(key for key in conditional if self._predates(entry, key))
+
+    def _predates(self, entry: Arrived, key: bytes) -> bool:
+        """Return whether the key has existed here before the writes that are concurrent with the entry."""
+        unseen = (self._window.keys.get(key) or KeyWindow()).unseen(entry.origin, entry.seen)
+        created = self._merger.lifetimes.of(key, self._merger.now_ms * 1000).packed[LIFETIME_CREATED]
+        return all(created < item.clock for item in unseen)
 
     def note_unmerged(self, key: bytes) -> None:
         """Record that the merge rules cannot be exact for the key, because the log has dropped a concurrent write."""

@@ -56,6 +56,7 @@ cdef class Merger:
     cdef readonly dict to_want      # the place that is asked, whether the value is needed, and how it is wanted
     cdef readonly set to_offer
     cdef readonly set to_reload     # the keys of `to_want` that are needed only because the shard has lost them
+    cdef readonly set evicted       # the sender may have evicted a value of these keys that no concurrent write has made
     cdef readonly dict expected     # whether each key existed at the sender; None: that says nothing about this side
     cdef readonly Lifetimes lifetimes
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction
@@ -71,7 +72,7 @@ cdef class Merger:
         label_of = window.label if datastore.flush_rules is None else None      # a cache labels only logged writes
         self.note_conflict, self.lifetimes = note_conflict, Lifetimes(lifetime_of, window.kind, label_of)
         self.to_want, self.expected, self.merged, self.dated, self.deadlines = {}, {}, {}, {}, {}
-        self.to_offer, self.to_reload, self.early, self.checked = set(), set(), {}, {}
+        self.to_offer, self.to_reload, self.evicted, self.early, self.checked = set(), set(), set(), {}, {}
 
     def read_ahead(self, Arrived entry not None, writes, Py_ssize_t per_pause):
         cdef KeyWindow window
@@ -163,6 +164,8 @@ cdef class Merger:
                 merged = self.dropped(entry, write, passed)
         if merged is None and kind != REPLAY:
             merged = (self.new() if found is None else found.conflicts).merge(when, write, passed, self.now_ms)
+        if kind == CREATE and merged and key in self.evicted:   # the rules would repeat the increments on the new value
+            merged = [one for one in merged if one[KIND] != REPLAY]
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.note_conflict(key, self.window.kind(write), outcome_of(merged))
         if key not in self.expected:
@@ -183,7 +186,7 @@ cdef class Merger:
         if window is not None:
             window.has_skipped |= merged is None
             if merged is None and wins and not is_later(rival_of(found, ""), entry.clock, entry.origin):
-                window.note_skipped(entry.origin, entry.number, entry.clock)
+                window.note_skipped(entry.origin, entry.number, entry.clock, not (passed or is_expiry))
             self.want_if_it_may_differ(entry, key, window, rival, merged)
             if is_expired(merged) and not is_concurrent(found, entry):  # its sender may have emptied and filled the key
                 self.want(entry, key, entry.place, True, OFFER, passed)

@@ -46,6 +46,13 @@ def standing(
     return [item for item in kept if item.clock >= first or kind(item.write) == EXPIRY]
 
 
+def without_losers(datastore: Datastore, window: KeyWindow, items: Iterable[Item]) -> list[Item]:
+    """Return the writes that count on top of a value with the window's skipped write. An earlier LTRIM, for example,
+    would remove what that write has added. Additions stay, and the latest change of the expiry has its own rule."""
+    kind, first = datastore.conflicts().kind, window.lost_before if window.skipped else 0
+    return [one for one in items if one.clock >= first or datastore.accumulates(one.write) or kind(one.write) == EXPIRY]
+
+
 def are_exact(
     datastore: Datastore, value: Sequence[Write], window: KeyWindow, items: Sequence[Item], seen: Seen
 ) -> bool:

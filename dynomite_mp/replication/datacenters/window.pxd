@@ -51,6 +51,7 @@ cdef class KeyWindow:
     cdef int64_t asked_at           # its clock
     cdef readonly dict skipped      # the origin and number of the latest write, if the key waits for that side's value
     cdef int64_t skipped_clock      # of that write
+    cdef readonly int64_t lost_before   # with `skipped`: earlier writes have lost a conflict that has no merge rule
     cdef readonly bint has_skipped  # no rule has fitted a remote write, so the log does not have it
     cdef Lifetime lifetime
     cdef readonly object marks      # of the writes in a value from a catch-up
@@ -61,7 +62,7 @@ cdef class KeyWindow:
     cdef Concurrent concurrent(self, int64_t origin, dict seen, str label, new)
     cdef int read(self, int64_t origin, Concurrent found, Py_ssize_t most) except -1
     cdef bint has_unseen(self, int64_t origin, dict seen) except -1
-    cdef int note_skipped(self, int64_t origin, int64_t number, int64_t clock) except -1
+    cdef int note_skipped(self, int64_t origin, int64_t number, int64_t clock, bint has_no_rule) except -1
     cdef bint has_lost_nothing(self) except -1
     cdef void note_accumulation(self, str label) noexcept
     cdef Py_ssize_t shorten(self) except -1

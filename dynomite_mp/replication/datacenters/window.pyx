@@ -193,10 +193,11 @@ cdef class KeyWindow:
     def unseen_value(self, dict seen not None):
         return self.value.clock if self.value is not None and self.value.is_unseen(0, seen) else 0
 
-    cdef int note_skipped(self, int64_t origin, int64_t number, int64_t clock) except -1:
+    cdef int note_skipped(self, int64_t origin, int64_t number, int64_t clock, bint has_no_rule) except -1:
         """Keep the latest skipped write. Requests for the value are passed on to its writer, so each step must lead to
         a later write, or they would go round for ever."""
         if not self.skipped or (clock, origin) >= (self.skipped_clock, max(self.skipped)):
+            self.lost_before = clock if has_no_rule else self.lost_before if self.skipped else 0
             self.skipped, self.skipped_clock = {origin: number}, clock
         return 0
 

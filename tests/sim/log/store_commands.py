@@ -299,6 +299,13 @@ def _lrem(keys: Keys, key: bytes, count: bytes, element: bytes) -> bytes:
     return number(1)
 
 
+@command("LTRIM")
+def _ltrim(keys: Keys, key: bytes, first: bytes, last: bytes) -> bytes:
+    if value := keys.get(key, list):
+        keys.set(key, value[int(first) : int(last) + 1 or None])
+    return b"+OK\r\n"
+
+
 @command("LLEN")
 def _llen(keys: Keys, key: bytes) -> bytes:
     return number(len(keys.get(key, list) or ()))

@@ -116,7 +116,8 @@ def after_writes_of_an_evicted_key(first, later, count, gap_s, *, is_cache_last)
     heal = partition(world, [cache.member]) if gap_s else lambda: None
     world.run(gap_s)
     for one in (whole, cache) if is_cache_last else (cache, whole):
-        write(one, later.replace("V", "1" if one is cache else "2"))
+        text = later if isinstance(later, str) else later[one is cache]
+        write(one, text.replace("V", "1" if one is cache else "2"))
         world.run(0.002)
     heal()
     world.run(3)
@@ -170,3 +171,19 @@ def test_a_repair_copies_nothing_from_a_datacenter_that_evicts():
     whole.happen(whole._life, whole.node.want_keys, world.shards_by_datacenter["dc2"][0], "dc1", [b"k"])
     world.run(3)
     assert stored(whole, "k") == b"v"
+
+
+@pytest.mark.parametrize("is_cache_last", [True, False])
+@pytest.mark.parametrize(("count", "gap_s"), [(2, 0), (2, 2.5), (3, 0), (3, 2.5)])
+@pytest.mark.parametrize(
+    ("first", "increment", "creation", "expected"),
+    [("SET k 1000", "INCR k", "SET k 0 NX", b"1001"),
+     ("HSET k f 1000 g 1", "HINCRBY k f 1", "HSETNX k f 0", {b"f": b"1001", b"g": b"1"})],
+)  # fmt: skip
+def test_a_creation_of_an_evicted_key_does_not_reset_a_concurrent_increment(
+    first, increment, creation, expected, count, gap_s, is_cache_last
+):
+    world, value = after_writes_of_an_evicted_key(
+        first, (increment, creation), count, gap_s, is_cache_last=is_cache_last
+    )
+    assert value == expected or (count == 3 and b"k" in conflicts_in(world))
