@@ -8,6 +8,7 @@ With `--disasters`, any number of nodes in up to three datacenters fail, and the
 """
 
 import argparse
+import gc
 import logging
 import traceback
 from collections.abc import Callable, Sequence
@@ -24,6 +25,7 @@ TOPIC = "moves"
 TITLE = "a simulated change ends or is aborted, and keeps every write, whichever node fails in whichever state"
 SHORT = "--seeds 4"
 SHOWN = 3
+GC_THRESHOLD = 100_000  # a run makes many short-lived objects, and the default costs a seventh of its time
 RUNS: dict[str, Callable[[int], Any]] = {
     "faults": lambda seed: Run(plan_of(seed), seed),
     "losses": lambda seed: Loss(*loss_of(seed), seed),
@@ -55,7 +57,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--datacenters", action="store_const", dest="kind", const="datacenters")
     options = parser.parse_args(list(argv))
     seeds, failed, struck = range(options.first, options.first + options.seeds), [], 0
-    with ProcessPoolExecutor(options.jobs) as pool:
+    with ProcessPoolExecutor(options.jobs, initializer=gc.set_threshold, initargs=(GC_THRESHOLD,)) as pool:
         outcomes = pool.map(partial(outcome_of, kind=options.kind), seeds)
         for seed, (has_struck, problems) in zip(seeds, outcomes, strict=True):
             struck += has_struck
