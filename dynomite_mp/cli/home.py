@@ -48,9 +48,11 @@ def move(rule: str, datacenter: str, force: bool, wait_s: float, yes: bool, **op
         step = f"make {datacenter} the home of {rule} in {name}, without the old home's last writes"
         confirm(step, is_agreed=yes)
     number, end_s, order_s = rules.index(rule), time.monotonic() + wait_s, 0.0
-    while request(contact, "GET", "/homes")["homes"][number]["datacenter"] != datacenter:
+    while (homes := request(contact, "GET", "/homes")["homes"][number]["datacenter"]) != datacenter:
         if time.monotonic() > end_s:
             advice = "see dynomite-mp status" if force else "if the old home is lost, add --force"
+            if not force and ", " in homes:
+                advice = f"its keys are in {homes}; repeat the move to one of them when all their nodes run, or {advice}"
             fail(f"the home of {rule} has not moved within {wait_s:g} s; {advice}", ExitCode.FAILURE)
         if time.monotonic() > order_s:
             order_s = time.monotonic() + ORDER_AGAIN_S

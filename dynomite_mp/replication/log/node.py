@@ -244,7 +244,7 @@ class LogNode:
         found: dict[str, set[str]] = {}
         for forwarding in filter(None, (one.forwarding for one in self.coordinators)):
             for rule in forwarding.homes.rules:
-                found.setdefault(rule, set()).add(forwarding.homes.home_of(rule, None, forwarding.moves))
+                found.setdefault(rule, set()).update(forwarding.homes.homes_of(rule, forwarding.moves))
         return found
 
     def clock_ahead_ms(self, shard: str) -> int:

@@ -104,6 +104,41 @@ def test_writes_are_refused_while_the_home_is_lost_until_it_is_moved_by_force():
     assert (homes(world), ask(near, "INCR", "job")) == ({"dc2"}, 3)
 
 
+def half_moved(*sizes):
+    """Moves the home to dc2 while dc1's second shard is cut off. Also returns a key of each shard of dc1."""
+    world, first, *others = datacenters((1, 2), *sizes)
+    shards, names = world.shards_by_datacenter["dc1"], [b"job:%d" % number for number in range(20)]
+    away = world.leader_of(shards[1])
+    heal = partition(world, [away.member])
+    world.run(3)
+    move(others[0], "dc2")
+    world.run(1)
+    return world, away, others, heal, [next(filter(world.keys_in(shard), names)).decode() for shard in shards]
+
+
+def test_a_forced_move_completes_one_that_a_lost_shard_has_left_unfinished():
+    world, _, (remote,), _, (moved, left) = half_moved((1, 1))
+    assert remote.node.homes()[RULE] == {"dc1", "dc2"} and ask(remote, "INCR", moved) == 1
+    assert "home datacenter" in ask(remote, "INCR", left).text
+    assert "home datacenter" in ask(remote, "RENAME", moved, left).text
+    move(remote, "dc2", is_forced=True)
+    world.run(1)
+    assert remote.node.homes()[RULE] == {"dc2"} and ask(remote, "INCR", left) == 1
+
+
+@pytest.mark.parametrize("target", ["dc1", "dc2", "dc3"])
+def test_a_second_move_takes_no_key_from_a_shard_that_is_cut_off(target):
+    world, away, (second, third), heal, (_, left) = half_moved((1, 1), (1, 1))
+    move(second, "dc3")
+    world.run(1)
+    assert ask(away, "INCR", left) == 1 and "home datacenter" in ask(third, "INCR", left).text
+    heal()
+    for _ in range(2):
+        settle_all(world)
+        move(second, target)
+    assert world.run(5, lambda: homes(world) == {target}) and ask(third, "INCR", left) == 2
+
+
 def test_a_moved_home_stays_moved_when_all_nodes_restart():
     world, near, remote = datacenters((1, 1), (1, 1))
     move(near, "dc2")
