@@ -52,7 +52,7 @@ def move(rule: str, datacenter: str, force: bool, wait_s: float, yes: bool, **op
         if time.monotonic() > end_s:
             advice = "see dynomite-mp status" if force else "if the old home is lost, add --force"
             if not force and ", " in homes:
-                advice = f"its keys are in {homes}; repeat the move to one of them when all their nodes run, or {advice}"
+                advice = f"its keys are in {homes}; move it to one of them when all their nodes run, or {advice}"
             fail(f"the home of {rule} has not moved within {wait_s:g} s; {advice}", ExitCode.FAILURE)
         if time.monotonic() > order_s:
             order_s = time.monotonic() + ORDER_AGAIN_S

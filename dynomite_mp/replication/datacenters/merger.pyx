@@ -56,7 +56,7 @@ cdef class Merger:
     cdef readonly dict to_want      # the place that is asked, whether the value is needed, and how it is wanted
     cdef readonly set to_offer
     cdef readonly set to_reload     # the keys of `to_want` that are needed only because the shard has lost them
-    cdef readonly set evicted       # the sender may have evicted a value of these keys that no concurrent write has made
+    cdef readonly set evicted       # keys that the sender may have evicted, and that predate the concurrent writes
     cdef readonly dict expected     # whether each key existed at the sender; None: that says nothing about this side
     cdef readonly Lifetimes lifetimes
     cdef dict merged                # the writes to keys of the window, which gets them only after the transaction

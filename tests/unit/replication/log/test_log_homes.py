@@ -106,7 +106,7 @@ def test_writes_are_refused_while_the_home_is_lost_until_it_is_moved_by_force():
 
 def half_moved(*sizes):
     """Moves the home to dc2 while dc1's second shard is cut off. Also returns a key of each shard of dc1."""
-    world, first, *others = datacenters((1, 2), *sizes)
+    world, _, *others = datacenters((1, 2), *sizes)
     shards, names = world.shards_by_datacenter["dc1"], [b"job:%d" % number for number in range(20)]
     away = world.leader_of(shards[1])
     heal = partition(world, [away.member])
