@@ -83,6 +83,7 @@ class Forwarding:
         self._place = RemoteShard(env.datacenter, local.shard).place
         self.homes = Homes(env, local.shard)
         self.moves: dict[int, int] = {}
+        self._knows_moves = False
         self._moved: list[Pending] = []  # their home has said that it no longer is, or not yet
         self._failed_over: deque[tuple[Sender, Pending]] = deque()  # writes that may be unanswered
         self._failed_over_to: list[Sender] = []  # they have writes that the shard's leader has not been asked to await
@@ -94,6 +95,9 @@ class Forwarding:
 
     def note_status(self, status: RemoteStatus) -> None:
         self.moves |= moves_in(status.origins)
+        if not self._knows_moves:
+            self._knows_moves = True
+            self.tick()  # before later writes overtake those that have waited
 
     def takes_any(self, commands: Sequence[bytes], level: int) -> bool:
         """Return whether `take_write` would take one of these."""
@@ -133,7 +137,11 @@ class Forwarding:
                 else:
                     one.enqueue(pending)
                 return
-        self._env.host.reply(pending.askers[0], self._commands.error("no_home"))
+        if home in self._env.remote or self._knows_moves:
+            name = "keys_span_nodes" if home in self._env.remote else "no_home"
+            self._env.host.reply(pending.askers[0], self._commands.error(name))
+        else:  # the first home may have been removed after a move
+            self._moved.append(pending)
 
     def _send_behind_local_writes(self, write: Outgoing, datacenter: str) -> None:
         """Forward a write after the earlier local writes. Without a leader that can answer, the write goes at once: the

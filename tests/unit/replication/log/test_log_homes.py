@@ -104,16 +104,20 @@ def test_writes_are_refused_while_the_home_is_lost_until_it_is_moved_by_force():
     assert (homes(world), ask(near, "INCR", "job")) == ({"dc2"}, 3)
 
 
+def keys_of_shards(world):
+    names = [b"job:%d" % number for number in range(20)]
+    return [next(filter(world.keys_in(shard), names)).decode() for shard in world.shards_by_datacenter["dc1"]]
+
+
 def half_moved(*sizes):
     """Moves the home to dc2 while dc1's second shard is cut off. Also returns a key of each shard of dc1."""
     world, _, *others = datacenters((1, 2), *sizes)
-    shards, names = world.shards_by_datacenter["dc1"], [b"job:%d" % number for number in range(20)]
-    away = world.leader_of(shards[1])
+    away = world.leader_of(world.shards_by_datacenter["dc1"][1])
     heal = partition(world, [away.member])
     world.run(3)
     move(others[0], "dc2")
     world.run(1)
-    return world, away, others, heal, [next(filter(world.keys_in(shard), names)).decode() for shard in shards]
+    return world, away, others, heal, keys_of_shards(world)
 
 
 def test_a_forced_move_completes_one_that_a_lost_shard_has_left_unfinished():
@@ -137,6 +141,11 @@ def test_a_second_move_takes_no_key_from_a_shard_that_is_cut_off(target):
         settle_all(world)
         move(second, target)
     assert world.run(5, lambda: homes(world) == {target}) and ask(third, "INCR", left) == 2
+
+
+def test_a_write_whose_keys_span_the_shards_of_its_home_is_refused_with_that_reason():
+    world, _, remote = datacenters((1, 2), (1, 1))
+    assert "different nodes" in ask(remote, "RENAME", *keys_of_shards(world)).text
 
 
 def test_a_moved_home_stays_moved_when_all_nodes_restart():

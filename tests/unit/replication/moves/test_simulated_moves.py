@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.replication.moves.status import status_of
 from dynomite_mp.replication.moves.transfer import Transfer
 from tests.sim.log import runs
@@ -75,6 +76,23 @@ def test_a_moved_home_stays_where_it_is():
     world.run(1)
     assert [one.node.homes() for one in world.members] == [{"streams": {"dc2"}}] * 3
     assert runs.ask(first, "SET", "k", "v") == b"OK"
+
+
+def test_no_write_fails_while_the_first_home_is_removed():
+    world = MovingWorld(1, 1, remote=((1, 1), (1, 1)), delay_ms=10, limits=Limits(homes=(("prefix job", "dc1"),)))
+    world.start()
+    assert world.run(10, world.is_settled), described(world)
+    first, *others = world.members
+    first.happen(first.life, lambda: first.node.move_home("prefix job", "dc3", is_forced=False))
+    assert world.run(10, lambda: all(one.node.homes()["prefix job"] == {"dc3"} for one in others))
+    replies = []
+    for number in range(400):
+        take = lambda _, reply: replies.append(reply)  # noqa: E731
+        world.at(number * 5000, runs.send, others[number % 2], (b"INCR", b"job"), "DC_QUORUM", take)
+    world.change(remove=["dc1"])
+    assert world.run(30, lambda: world.map.generation) and len(replies) < 400
+    assert world.run(10, lambda: len(replies) == 400)
+    assert [one for one in replies if not isinstance(one, int)] == [] and sorted(replies) == list(range(1, 401))
 
 
 def test_clients_are_not_paused_until_the_future_peers_are_connected(monkeypatch):
