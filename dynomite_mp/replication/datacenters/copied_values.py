@@ -35,7 +35,7 @@ from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, SEQ_BITS, 
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
-from dynomite_mp.replication.datacenters.marks import Mark, Marks, Seen, covers, joined
+from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
 from dynomite_mp.replication.datacenters.origins import Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.window import Item, KeyWindow
 
@@ -243,18 +243,18 @@ def _compare(
     if not (unnamed or is_doubtful or overwrites):
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
-    is_given_up = page.chosen_at and _predate_choice(page, ours.known_beyond(seen), items, own)
-    takes = max((mark.clock for mark in unseen), default=0) > (0 if is_given_up else latest)
+    takes = max([0, *(mark.clock for mark in unseen)]) > (0 if _are_given_up(page, ours, items, seen, own) else latest)
     replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)]) if takes else overwritten
     known = _last_overwrite(theirs) if takes else _last_overwrite(ours, items, overwrites)  # to the winner
     deletes = page.is_whole is not None and replaced > known
     return Verdict(takes or deletes, kept, sends=True, deletes=deletes, may_wait=not (is_stale or page.forks))
 
 
-def _predate_choice(page: Page, marks: Mapping[int, Mark], items: Sequence[Item], own: int) -> bool:
-    """Return whether the shard itself has made all these writes, before the operator chose the source."""
-    writes = [*((one, mark.number) for one, mark in marks.items()), *((item.origin, item.number) for item in items)]
-    is_own = all(place_of(origin) == place_of(own) for origin, _ in writes)
+def _are_given_up(page: Page, ours: Marks, items: Sequence[Item], seen: Seen, own: int) -> bool:
+    """Return whether the shard itself has made all writes beyond `seen`, before an operator chose the source."""
+    writes = [(one, mark.number) for one, mark in ours.known_beyond(seen).items()]
+    writes += [(item.origin, item.number) for item in items]
+    is_own = bool(page.chosen_at) and all(place_of(origin) == place_of(own) for origin, _ in writes)
     return is_own and all(number % (1 << SEQ_BITS) < page.chosen_at for origin, number in writes if origin == own)
 
 

@@ -122,6 +122,8 @@ cdef class Merger:
         cdef list merged = []
         if window is None or not window.contains or window.contains.get(entry.origin, 0) < entry.number:
             merged = self.merge_write(entry, marked(write, entry.absent) if entry.absent else write, window)
+            if write[KIND] == CREATE and write[KEYS][0] in self.evicted:
+                merged = [one for one in merged if one[KIND] != REPLAY]     # they would reset a concurrent increment
             self.lifetimes.merged += (entry.clock, merged)
             if merged and entry.clock // 1000 > self.now_ms and write[KIND] not in (EXPECT, CANCELLED):
                 merged = self.clock_checks(entry, write) + merged
@@ -164,8 +166,6 @@ cdef class Merger:
                 merged = self.dropped(entry, write, passed)
         if merged is None and kind != REPLAY:
             merged = (self.new() if found is None else found.conflicts).merge(when, write, passed, self.now_ms)
-        if kind == CREATE and merged and key in self.evicted:   # the rules would repeat the increments on the new value
-            merged = [one for one in merged if one[KIND] != REPLAY]
         if window is not None and kind != EXPECT and window.has_unseen(entry.origin, entry.seen):
             self.note_conflict(key, self.window.kind(write), outcome_of(merged))
         if key not in self.expected:
