@@ -83,6 +83,7 @@ from dynomite_mp.replication.datacenters.merge_history import MergeHistory
 from dynomite_mp.replication.datacenters.merger import OFFER, PORTABLE, WHOLE, Arrived, Merger
 from dynomite_mp.replication.datacenters.missing_values import MissingValues
 from dynomite_mp.replication.datacenters.origins import Sync, place_of, remote_origins
+from dynomite_mp.replication.datacenters.results import AS_VALUE
 from dynomite_mp.replication.datacenters.shipper import EVERYWHERE, Shipper, by_first_key, sent_value, wanted
 from dynomite_mp.replication.datacenters.stale_values import StaleValues
 from dynomite_mp.replication.datacenters.unordered import Unordered
@@ -312,7 +313,7 @@ class Arrivals:
         marks, known = self._marks.get(key), joined(seen, {entry.origin: entry.number})
         unnamed = [Mark(0)] if key in self.doubted else marks.unseen(known) if marks else []
         unseen, has_latest = window.unseen(entry.origin, seen), covers(known, window.skipped or {})
-        if self._returns_own(entry, key, age, unseen, has_unnamed=bool(unnamed)):
+        if needed_at != AS_VALUE and self._returns_own(entry, key, age, unseen, has_unnamed=bool(unnamed)):
             return []
         if self._may_get(unnamed):  # they cannot be repeated on top of it, so a later value needs them
             request = entry.place, is_needed and bool(self._missing.supplier_of(key)), WHOLE

@@ -15,7 +15,8 @@ travels as a whole value behind its command.
 
 An entry has no results if they are large, or if release 0.3.0 has made it. See Merger.merge_parts for those.
 
-Invariant: no earlier concurrent write is applied on top of a result, however that travels.
+Invariant: no earlier concurrent write is applied on top of a result, however that travels. No older value
+replaces a result either, even if the result has expired before it arrives.
 """
 
 from collections.abc import Iterable

@@ -189,3 +189,29 @@ def test_only_a_write_for_every_datacenter_waits_for_a_large_result(level, has_r
     assert any(map(is_result, logged_writes([one]))) == has_result
     settled(world)
     assert stored(other, "{k}") == b"x" * 100
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [((), None), (("PERSIST k",), {b"new": b"1"}), (("PEXPIRE k 900000", "HSET k f 1"), {b"new": b"1", b"f": b"1"})],
+    ids=["expired", "persisted", "renewed"],
+)
+@pytest.mark.parametrize("before", ["", "shared", "concurrent"])
+@pytest.mark.parametrize("command", ["COPY source k REPLACE", "RENAME source k"])
+@pytest.mark.parametrize(("count", "has_result"), [(2, True), (3, True), (2, False), (3, False)])
+@pytest.mark.usefixtures("both_forms")
+def test_no_older_value_replaces_a_result_that_has_expired_on_its_way(
+    count, has_result, command, before, later, expected, monkeypatch
+):
+    monkeypatch.setattr(shipper, "RESULT_BYTES", shipper.RESULT_BYTES * has_result)
+    world, one, *others = datacenters(count)
+    write(one, *["HSET k old 1"] * bool(before))
+    settled(world)
+    heal = isolate(one)
+    write(others[0], *["HSET k earlier 1"] * (before == "concurrent"))
+    world.run(0.1)
+    write(one, "HSET source new 1", "PEXPIRE source 2000", command, *later)
+    world.run(3)
+    heal()
+    settled(world)
+    assert stored(one, "k") == expected
