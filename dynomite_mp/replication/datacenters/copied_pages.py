@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from dynomite_mp.datastore.interface import Job
 from dynomite_mp.protocol.log.entries import (
     DEADLINE,
     FROM_REMOTE_VALUE,
@@ -11,7 +12,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.replication.datacenters import repeats
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_lost_write, is_ahead
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, given_up, has_lost_write, is_ahead
 from dynomite_mp.replication.datacenters.doubted_values import judge_doubted
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import (
@@ -23,6 +24,7 @@ from dynomite_mp.replication.datacenters.merger import WHOLE, Arrived
 from dynomite_mp.replication.datacenters.origins import place_of
 from dynomite_mp.replication.datacenters.renewals import Renewal
 from dynomite_mp.replication.datacenters.window import KeyWindow
+from dynomite_mp.replication.log.saved_values import set_aside_losers
 
 PLAIN_REPLY: Final = copied_reply(b"", None, Lifetime().packed)  # of copied values without a history
 
@@ -33,9 +35,12 @@ class CopiedPage(Arrivals):
     def take_copied(
         self, page: Page, marks: Mapping[bytes, Marks], owners: Callable[[bytes], Sequence[int]],
         suppliers: Mapping[bytes, int],
-    ) -> list[Merged]:  # fmt: skip
+    ) -> Job[list[Merged]]:  # fmt: skip
         """Merge the page. `owners`: see Positions. `suppliers`: see page_rows.chosen."""
+        self._given_up: list[bytes] = []  # the keys that lose writes which the shard can name
         merged = self._take_rows(page, marks, owners)
+        if not self._env.limits.is_cache:
+            yield from set_aside_losers(self._env, self._copy, self._given_up)
         assert self._sender is not None
         for key, place in suppliers.items():
             if place:
@@ -132,7 +137,10 @@ class CopiedPage(Arrivals):
         written = max((mark.clock for mark in new.values()), default=0)
         ours, asked = self._marks[key], self._missing.supplier_of(key)
         may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or asked)
+        if lost := given_up(page, ours, window, self._own):
+            page = page._replace(given_up=lost)
         verdict = judge_doubted(page, key, theirs, ours, window, self._own, self._absent, asked, self._origins)
+        self._given_up += [key] if lost and verdict.takes else []
         if written and verdict.repeats:  # an earlier trim could remove what the source has added
             is_trim = self._datastore.conflicts().is_trim
             counted = [item for item in verdict.repeats if item.clock > written or not is_trim(item.write)]

@@ -13,9 +13,10 @@
     the source's key has expired, and this side has      it is ignored, and the source gets the key's value
       replaced that deadline
     a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
-    an operator has chosen the source, it names a write, the value replaces the key
-      and this side's writes are from before that choice
     otherwise                                            the side with the latest write wins
+
+If an operator has chosen the source, the shard's own writes from before that choice do not count. The source may have
+forgotten a later write of any key, so keeping one of them could undo a write of the chosen side.
 
 A shard that takes the positions of a source with a skipped write asks for that write's result too. If the shard
 itself has made that write before it became empty, it asks a third datacenter.
@@ -81,6 +82,8 @@ class Page(NamedTuple):
     """These writes follow a taken value and the repeated writes, whose effects they already have."""
     chosen_at: int = 0
     """The shard's first entry behind an operator's choice of the source, or 0."""
+    given_up: Mapping[int, int] = {}
+    """While one key is judged: see `given_up`."""
     result: Mapping[int, int] = {}
     """Of the last page: the origins that complete the catch-up."""
 
@@ -210,7 +213,7 @@ def _compare(
     if page.mode is Mode.FILLS and is_untouched:
         return Verdict(True, theirs, sends=is_wanted)
     unseen, new_value = theirs.unseen(mine), 0 if is_stale else theirs.unseen_value(mine)
-    unnamed, items = ours.unseen(seen), window.unseen(0, seen)
+    unnamed, items = ours.unseen(uncounted := joined(seen, page.given_up)), window.unseen(0, uncounted)
     value = max(ours.unseen_value(seen), window.unseen_value(seen))
     if page.mode is Mode.ADDS:
         return Verdict(not (unseen or new_value or unnamed or items or value))
@@ -236,26 +239,30 @@ def _compare(
             return Verdict(False, kept)
         kept.contains = seen
         has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value.origin == own)
-        return Verdict(True, kept, sends=is_wanted or bool(unseen and (value or has_sent)))
+        return Verdict(True, kept, sends=is_wanted or bool(unseen and (value or has_sent or page.given_up)))
     is_doubtful = may_have_lost_marks and _may_have_any(page, window, items)
     overwritten = max((mark.overwritten for mark in unseen), default=0)
     overwrites = [item.clock for item in items if (page.is_whole or _overwrites)(item.write)]
     if not (unnamed or is_doubtful or overwrites):
         return Verdict(True, kept, [item for item in items if item.clock > overwritten], True)
     latest = max([*(mark.clock for mark in unnamed), *(item.clock for item in items)])
-    takes = max([0, *(mark.clock for mark in unseen)]) > (0 if _are_given_up(page, ours, items, seen, own) else latest)
+    takes = max((mark.clock for mark in unseen), default=0) > latest
     replaced = max([0, *overwrites, *(mark.overwritten for mark in unnamed)]) if takes else overwritten
     known = _last_overwrite(theirs) if takes else _last_overwrite(ours, items, overwrites)  # to the winner
     deletes = page.is_whole is not None and replaced > known
     return Verdict(takes or deletes, kept, sends=True, deletes=deletes, may_wait=not (is_stale or page.forks))
 
 
-def _are_given_up(page: Page, ours: Marks, items: Sequence[Item], seen: Seen, own: int) -> bool:
-    """Return whether the shard itself has made all writes beyond `seen`, before an operator chose the source."""
-    writes = [(one, mark.number) for one, mark in ours.known_beyond(seen).items()]
-    writes += [(item.origin, item.number) for item in items]
-    is_own = bool(page.chosen_at) and all(place_of(origin) == place_of(own) for origin, _ in writes)
-    return is_own and all(number % (1 << SEQ_BITS) < page.chosen_at for origin, number in writes if origin == own)
+def given_up(page: Page, ours: Marks, window: KeyWindow, own: int) -> Seen:
+    """Return the vector of the shard's writes of a key that an operator has given up by choosing the source."""
+    if not page.chosen_at:
+        return {}
+    seen, found = page.values.seen, dict[int, int]()
+    marked = ((origin, mark.number) for origin, mark in ours.known_beyond(seen).items())
+    for origin, number in (*marked, *((item.origin, item.number) for item in window.unseen(0, seen))):
+        if place_of(origin) == place_of(own) and (origin != own or number % (1 << SEQ_BITS) < page.chosen_at):
+            found[origin] = max(number, found.get(origin, 0))
+    return found
 
 
 def _last_overwrite(marks: Marks, items: Sequence[Item] = (), overwrites: Collection[int] = ()) -> int:

@@ -339,7 +339,7 @@ class Peering:
         self._clock, self._last_page = max(self._clock, values.clock), self._copy.log.last
         self._env.host.count("log_synced_keys", len(values.rows))
         arrivals = self._new_arrivals(CopiedPage, is_filling=False)
-        return arrivals, page, arrivals.take_copied(page, marks, self._positions.owners, suppliers)
+        return arrivals, page, (yield from arrivals.take_copied(page, marks, self._positions.owners, suppliers))
 
     # ---- merging
 

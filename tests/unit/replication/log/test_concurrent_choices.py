@@ -10,7 +10,7 @@ from dynomite_mp.replication.datacenters.catch_up import CatchUp
 from tests.sim.log.datacenters import datacenters, settled
 from tests.sim.log.overflows import LIMITS
 from tests.sim.log.runs import partition, started
-from tests.sim.log.scripts import stored
+from tests.sim.log.scripts import conflicts_in, stored
 from tests.unit.replication.log.test_catch_up import isolate, leader, write
 from tests.unit.replication.log.test_lost_tables import lose_table
 
@@ -60,14 +60,14 @@ def test_all_end_equal_although_each_copies_from_another_one(keeper_ahead_s, mon
     world.run(2.2)
     overflow(chosen)
     overflow(keeper)
-    write(keeper, "SET k v")
-    world.run(0.3)
     overflow(loser)
     copies = Copies(monkeypatch)
     connect_keeper()
     assert copies.run(keeper, chosen, is_chosen=True)
     connect_keeper = cut(chosen, keeper)
     world.run(2.2)
+    write(keeper, "SET k v")
+    world.run(0.3)
     overflow(loser)
     connect_loser()
     assert copies.run(loser, chosen, is_chosen=True)
@@ -226,23 +226,36 @@ def test_a_copy_begins_again_only_when_all_chosen_shards_are_back():
     assert copied(loser) == HALF_COPIED_KEYS
 
 
-@pytest.mark.parametrize("command", ["RPUSH k {}", "SET k {}"])
+@pytest.mark.parametrize(
+    ("kept", "lost", "expected"),
+    [("RPUSH k chosen", "RPUSH k lost", [b"chosen"]), ("SET k chosen", "SET k lost", b"chosen"),
+     ("SET k chosen", "DEL k", b"chosen"), ("DEL k", "SET k lost", None), ("SET k 5", "INCR k", b"5")],
+)  # fmt: skip
 @pytest.mark.parametrize("is_trimmed", [False, True], ids=["in the log", "in the table"])
-def test_a_write_of_the_chosen_side_survives_a_later_one_from_before_the_choice(command, is_trimmed):
-    world, chosen, loser = datacenters(2, limits=LIMITS)
+@pytest.mark.parametrize("is_forgotten", [False, True], ids=["named", "forgotten"])
+@pytest.mark.parametrize("count", [2, 3])
+def test_no_write_from_before_a_choice_undoes_one_of_the_chosen_side(
+    count, is_forgotten, is_trimmed, kept, lost, expected
+):
+    world, chosen, loser, *others = datacenters(count, limits=LIMITS)
+    write(chosen, *["SET k 0"] * ("DEL" in kept + lost))
+    settled(world)
     heal = isolate(chosen)
-    overflow(chosen)
-    overflow(loser)
-    write(chosen, command.format("chosen"))
+    for machine in (chosen, loser, *others):
+        overflow(machine)
+    write(chosen, kept)
+    if is_forgotten:
+        overflow(chosen)
     world.run(1)
-    write(loser, command.format("later"), "SET other later")
-    write(loser, *[f"SET filler {'x' * 2000}"] * (30 * is_trimmed))
+    write(loser, lost, *[f"SET filler {'x' * 2000}"] * (30 * is_trimmed))
+    world.run(1)
     heal()
     assert world.run(15, lambda: choices_of(loser))
-    loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+    for _ in range(count):
+        loser.happen(loser._life, loser.node.decide, Decide((), chosen.member))
+        world.run(8)
     settled(world)
-    assert stored(loser, "k") in (b"chosen", [b"chosen"], [b"chosen", b"later"])
-    assert stored(chosen, "other") == b"later"
+    assert stored(chosen, "k") == expected and b"k" in conflicts_in(world)
 
 
 def test_a_write_after_the_choice_wins_a_conflict_by_its_time():

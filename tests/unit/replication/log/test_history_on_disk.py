@@ -104,7 +104,7 @@ def count_copied_writes(monkeypatch):
     take, repeated = CopiedPage.take_copied, []
 
     def counted(arrivals, *arguments):
-        merged = take(arrivals, *arguments)
+        merged = yield from take(arrivals, *arguments)
         repeated.append(sum(len(writes) for writes, _, _, _ in merged))
         return merged
 

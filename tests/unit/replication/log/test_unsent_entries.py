@@ -9,7 +9,7 @@ from dynomite_mp.replication.log.ports import Limits
 from dynomite_mp.workers.io.log.report import recovery_rows
 from tests.sim.log.datacenters import settled
 from tests.sim.log.runs import partition
-from tests.sim.log.scripts import stored
+from tests.sim.log.scripts import conflicts_in, stored
 from tests.sim.log.world import Machine, World
 from tests.unit.replication.log.test_catch_up import write
 
@@ -106,7 +106,7 @@ def test_an_operator_chooses_if_neither_side_can_name_its_writes():
     assert (stored(leader, "new"), stored(sites.far, "later0")) == (b"v", b"v")
     leader.happen(leader._life, leader.node.decide, Decide(leader=sites.far.member))
     settled(sites.world)
-    assert sites.values("new", "later0", "far0") == [b"v", b"v", b"v"]  # dc1's log still names "new"
+    assert sites.values("new", "later0", "far0") == [None, b"v", b"v"] and b"new" in conflicts_in(sites.world)
 
 
 def test_an_empty_datacenter_that_had_a_leader_alone_meets_the_other_without_an_operator():
