@@ -77,7 +77,8 @@ class CatchUp:
         self._blocked: list[Shipper] = []
         self._overtaking: list[int] = []  # origins
         self._tried: set[Shipper] = set()  # the sources of catch-ups that have left it blocked
-        self._search, self._chosen = ResultSearch(positions, self._shippers, self._mode), ChosenSides(copy, positions)
+        self._search = ResultSearch(positions, self._shippers, self._mode)
+        self._chosen = ChosenSides(copy, positions, self.floors)
         self._has_served, self._gives_up, self._left = False, False, dict[int, int]()  # see Slot.LEFT for the last
         self.old_keys = old_keys.OldKeys(copy, positions.place, has_generation=has_generation(env.me))
         self._preferred = ""  # the datacenter that an operator has chosen, if the keys are outdated
@@ -475,7 +476,7 @@ class CatchUp:
         origins |= (own.decision if is_first else {}) | (self._chosen.of_page(own) if mode is Mode.REPLACES else {})
         copied = {one: shipper.status.origins.get(slot(Slot.COPIED, one), 0) for one in mine}
         page = Page(place, origin, values, mode, mine, bool(own.has_keys), is_plain, origins, copied)
-        page = page._replace(awaited_keys=own.awaited.get(own.index, ()), chosen_at=self._chosen.made(own, shipper))
+        page = page._replace(awaited_keys=own.awaited.get(own.index, ()), given_up=self._chosen.given_up(own, shipper))
         if is_last := self._advance(own, values):
             self._tried |= {shipper} if self._blocked else set()
             self._search.note_end(own)

@@ -9,7 +9,10 @@ A choice names the origins of both shards. So it also ends if one of them may ha
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from dynomite_mp.replication.datacenters.origins import UNNAMED_SEQ, Slot, slot
+from dynomite_mp.replication.datacenters.copied_values import Mode
+from dynomite_mp.replication.datacenters.floors import Floors
+from dynomite_mp.replication.datacenters.marks import Seen
+from dynomite_mp.replication.datacenters.origins import UNNAMED_SEQ, Slot, is_base, place_of, slot
 from dynomite_mp.replication.datacenters.positions import Positions
 from dynomite_mp.replication.datacenters.rounds import Round
 from dynomite_mp.replication.datacenters.shipper import Shipper
@@ -18,11 +21,12 @@ from dynomite_mp.replication.log.local_copy import LocalCopy
 MADE: Final = 0  # the first entry behind the choice
 COMPLETE: Final = 1  # the same number, once the copy has ended
 LAST_PAGE: Final = 2  # the entry of the copy's latest page
+# With an origin as the field, the slot has that origin's last write that the choice gives up.
 
 
 class ChosenSides:
-    def __init__(self, copy: LocalCopy, positions: Positions) -> None:
-        self._copy, self._positions = copy, positions
+    def __init__(self, copy: LocalCopy, positions: Positions, floors: Floors) -> None:
+        self._copy, self._positions, self._floors = copy, positions, floors
 
     def _slot(self, source: Shipper, field: int) -> int:
         return slot(Slot.CHOSEN, self._positions.origin, source.incarnation.origin, field)
@@ -36,10 +40,16 @@ class ChosenSides:
         for source, _ in own.sources:
             made = self._stored(source, MADE) if is_repeated else self._copy.log.last + 1
             own.decision[self._slot(source, MADE)] = own.notices[self._slot(source, COMPLETE)] = made
+            mine, losers = self._positions.now(source.remote.place), self._floors.losers(source)
+            for origin, last in mine.items():
+                if is_repeated or (place_of(origin) in losers and not is_base(last)):
+                    number = self._stored(source, origin) if is_repeated else last
+                    own.decision |= {self._slot(source, origin): number} if number else {}
 
-    def made(self, own: Round, source: Shipper) -> int:
-        """Return the first entry behind the choice that the round carries out, or 0."""
-        return own.decision.get(self._slot(source, MADE), 0)
+    def given_up(self, own: Round, source: Shipper) -> Seen:
+        """Return the vector of the writes that the round's choice gives up."""
+        origins = self._positions.now(source.remote.place) if own.mode is Mode.REPLACES else ()
+        return {origin: last for origin in origins if (last := own.decision.get(self._slot(source, origin)))}
 
     def of_page(self, own: Round) -> dict[int, int]:
         """Return the origins of the next entry, which has a page of that copy."""

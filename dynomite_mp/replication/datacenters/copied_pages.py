@@ -12,7 +12,7 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.replication.datacenters import repeats
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, given_up, has_lost_write, is_ahead
+from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_given_up, has_lost_write, is_ahead
 from dynomite_mp.replication.datacenters.doubted_values import judge_doubted
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import (
@@ -137,10 +137,10 @@ class CopiedPage(Arrivals):
         written = max((mark.clock for mark in new.values()), default=0)
         ours, asked = self._marks[key], self._missing.supplier_of(key)
         may_keep = page.mode is Mode.MERGES and not (page.forks or page.is_whole or asked)
-        if lost := given_up(page, ours, window, self._own):
-            page = page._replace(given_up=lost)
         verdict = judge_doubted(page, key, theirs, ours, window, self._own, self._absent, asked, self._origins)
-        self._given_up += [key] if lost and verdict.takes else []
+        if page.given_up and verdict.takes and has_given_up(page, ours, window):
+            self._given_up.append(key)
+            verdict = verdict._replace(sends=True)  # a third datacenter may have those writes
         if written and verdict.repeats:  # an earlier trim could remove what the source has added
             is_trim = self._datastore.conflicts().is_trim
             counted = [item for item in verdict.repeats if item.clock > written or not is_trim(item.write)]

@@ -15,7 +15,7 @@
     a cache: the latest write is on a replaced value     the key is deleted, because neither value is right
     otherwise                                            the side with the latest write wins
 
-If an operator has chosen the source, the shard's own writes from before that choice do not count. The source may have
+If an operator has chosen the source, the losing side's writes from before that choice do not count. The source may have
 forgotten a later write of any key, so keeping one of them could undo a write of the chosen side.
 
 A shard that takes the positions of a source with a skipped write asks for that write's result too. If the shard
@@ -32,7 +32,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, SEQ_BITS, Write
+from dynomite_mp.protocol.log.entries import KIND, OVERWRITE, RELOAD, Write
 from dynomite_mp.protocol.log.messages import RemoteValues
 from dynomite_mp.replication.datacenters.deferrals import Deferrals
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
@@ -80,10 +80,8 @@ class Page(NamedTuple):
     """The shard's values of these keys stay; see early_expiry.py."""
     kept_fields: Mapping[bytes, Sequence[Write]] = {}
     """These writes follow a taken value and the repeated writes, whose effects they already have."""
-    chosen_at: int = 0
-    """The shard's first entry behind an operator's choice of the source, or 0."""
     given_up: Mapping[int, int] = {}
-    """While one key is judged: see `given_up`."""
+    """The vector of the writes that an operator has given up by choosing the source."""
     result: Mapping[int, int] = {}
     """Of the last page: the origins that complete the catch-up."""
 
@@ -239,7 +237,7 @@ def _compare(
             return Verdict(False, kept)
         kept.contains = seen
         has_sent = window.has_sent_value(own) or (ours.value is not None and ours.value.origin == own)
-        return Verdict(True, kept, sends=is_wanted or bool(unseen and (value or has_sent or page.given_up)))
+        return Verdict(True, kept, sends=is_wanted or bool(unseen and (value or has_sent)))
     is_doubtful = may_have_lost_marks and _may_have_any(page, window, items)
     overwritten = max((mark.overwritten for mark in unseen), default=0)
     overwrites = [item.clock for item in items if (page.is_whole or _overwrites)(item.write)]
@@ -253,16 +251,12 @@ def _compare(
     return Verdict(takes or deletes, kept, sends=True, deletes=deletes, may_wait=not (is_stale or page.forks))
 
 
-def given_up(page: Page, ours: Marks, window: KeyWindow, own: int) -> Seen:
-    """Return the vector of the shard's writes of a key that an operator has given up by choosing the source."""
-    if not page.chosen_at:
-        return {}
-    seen, found = page.values.seen, dict[int, int]()
+def has_given_up(page: Page, ours: Marks, window: KeyWindow) -> bool:
+    """Return whether the key has a known write that the source is missing, and that an operator has given up."""
+    seen = page.values.seen
     marked = ((origin, mark.number) for origin, mark in ours.known_beyond(seen).items())
-    for origin, number in (*marked, *((item.origin, item.number) for item in window.unseen(0, seen))):
-        if place_of(origin) == place_of(own) and (origin != own or number % (1 << SEQ_BITS) < page.chosen_at):
-            found[origin] = max(number, found.get(origin, 0))
-    return found
+    writes = (*marked, *((item.origin, item.number) for item in window.unseen(0, seen)))
+    return any(number <= page.given_up.get(origin, 0) for origin, number in writes)
 
 
 def _last_overwrite(marks: Marks, items: Sequence[Item] = (), overwrites: Collection[int] = ()) -> int:

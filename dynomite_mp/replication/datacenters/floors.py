@@ -23,6 +23,7 @@ from functools import reduce
 from typing import Final
 
 from dynomite_mp.datastore.interface import Job
+from dynomite_mp.protocol.log.messages import CatchingUp
 from dynomite_mp.replication.datacenters import early_expiry
 from dynomite_mp.replication.datacenters.copied_values import Mode
 from dynomite_mp.replication.datacenters.marks import Marks, Seen, covers, joined
@@ -159,13 +160,22 @@ class Floors:
     def _may_have_expired(self, source: Shipper) -> bool:
         return source in self._has_expired and bool(self._expired_until_ms(source))
 
-    def _choice_of(self, source: Shipper, own_datacenter: str) -> Choice:
-        """Return what an operator gives up by choosing that shard. This shard's positions go on claiming a third
-        datacenter's writes that the copy has undone, so that datacenter loses them too."""
+    def losers(self, source: Shipper) -> set[int]:
+        """Return the places whose writes an operator gives up by choosing that shard. This shard's positions go on
+        claiming a third datacenter's writes that the copy has undone, so that datacenter loses them too. A third one
+        that waits for a choice itself cannot send its writes to the source either."""
         place, name = source.remote.place, source.remote.datacenter
         theirs = self._positions.shared(place, source.status.origins, place) if source.status else {}
-        places = {place_of(one) for one, last in self.given_up(place).items() if last > theirs.get(one, 0)}
-        others = {self._shippers[one].remote.datacenter for one in places & self._shippers.keys()} - {name}
+        thirds = {at: one.status for at, one in self._shippers.items() if one.remote.datacenter != name}
+        waiting = {at for at, status in thirds.items() if status and status.catching_up == CatchingUp.WAITS}
+        merged = {one: last for one, last in self._positions.now(place).items() if place_of(one) in waiting}
+        lost = joined(self.given_up(place), merged)
+        places = {place_of(one) for one, last in lost.items() if last > theirs.get(one, 0)}
+        return {self._positions.place} | (places & thirds.keys())
+
+    def _choice_of(self, source: Shipper, own_datacenter: str) -> Choice:
+        name = source.remote.datacenter
+        others = {self._shippers[one].remote.datacenter for one in self.losers(source) & self._shippers.keys()}
         writers = " and ".join([own_datacenter, *sorted(others)])
         evicted = ", and all keys that it has evicted" * evicts_more(source.status, self._copy)
         expired = ", and all keys and fields that it has expired early" * self._may_have_expired(source)

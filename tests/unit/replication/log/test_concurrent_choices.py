@@ -258,6 +258,36 @@ def test_no_write_from_before_a_choice_undoes_one_of_the_chosen_side(
     assert stored(chosen, "k") == expected and b"k" in conflicts_in(world)
 
 
+@pytest.mark.parametrize("is_later", [False, True], ids=["earlier", "later"])
+@pytest.mark.parametrize("writer", [0, 1], ids=["the first to give way", "the other"])
+@pytest.mark.parametrize("gap_s", [0, 5])
+@pytest.mark.parametrize("is_forgotten", [False, True], ids=["named", "forgotten"])
+def test_a_choice_gives_up_the_writes_that_two_losing_datacenters_have_exchanged(is_forgotten, gap_s, writer, is_later):
+    world, chosen, *losers = datacenters(3, limits=LIMITS)
+    write(chosen, "SET deleted 0", "SET kept 0")
+    settled(world)
+    heal = isolate(chosen)
+    for machine in (chosen, losers[0]):
+        overflow(machine)
+    lose_table(losers[1], is_trimmed=False)
+    lost = losers[writer], "SET k lost", "SET deleted lost", "APPEND text lost", "DEL kept", "SET new lost"
+    kept = chosen, "SET k chosen", "DEL deleted", "SET text chosen", "SET kept chosen"
+    for texts in (kept, lost) if is_later else (lost, kept):
+        write(*texts)
+        world.run(1)
+    if is_forgotten:
+        overflow(chosen)
+    heal()
+    assert world.run(15, lambda: all(map(choices_of, losers)))
+    for machine in losers * 3:
+        (replica,) = machine.node.replicas.values()
+        machine.happen(machine._life, replica.on_decide, Decide((), chosen.member))
+        world.run(gap_s or 4 * (machine is losers[1]))
+    settled(world)
+    values = [stored(chosen, key) for key in ("k", "deleted", "text", "kept", "new")]
+    assert values == [b"chosen", None, b"chosen", b"chosen", None]
+
+
 def test_a_write_after_the_choice_wins_a_conflict_by_its_time():
     world, chosen, loser = datacenters(2, limits=LIMITS)
     heal = isolate(chosen)
