@@ -12,7 +12,14 @@ from dynomite_mp.protocol.log.entries import (
 )
 from dynomite_mp.replication.datacenters import repeats
 from dynomite_mp.replication.datacenters.arrivals import Arrivals, Merged
-from dynomite_mp.replication.datacenters.copied_values import Mode, Page, Verdict, has_given_up, has_lost_write, is_ahead
+from dynomite_mp.replication.datacenters.copied_values import (
+    Mode,
+    Page,
+    Verdict,
+    has_given_up,
+    has_lost_write,
+    is_ahead,
+)
 from dynomite_mp.replication.datacenters.doubted_values import judge_doubted
 from dynomite_mp.replication.datacenters.lifetime import Lifetime
 from dynomite_mp.replication.datacenters.marks import (
