@@ -173,7 +173,7 @@ class Conflicts(Protocol):
         """Whether it deletes its key."""
 
     def is_trim(self, write: Write) -> bool:
-        """Whether it removes a range of elements, so that it can remove others on another value."""
+        """Whether it removes a range. Repeated on another value, it can remove different elements."""
 
     def merge_value(self, timestamp: int) -> bool:
         """Whether the other side's whole value wins; the timestamp is that of its last write."""

@@ -23,7 +23,7 @@ NO_MAJORITY: Final = (
 
 
 def recovery_document(survey: Survey, topology: Mapping[str, Any]) -> dict[str, Any]:
-    """A shard's replicas may disagree across a partition. It is stuck only if no leader of it has a majority.
+    """A shard's replicas may disagree across a partition. The shard is stuck only if no leader has a majority.
 
     `topology` is the document of /topology, or empty.
     """

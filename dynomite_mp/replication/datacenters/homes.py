@@ -5,7 +5,7 @@ executes no such write behind that entry, and the new home none before it has me
 concurrent with another. A forced move is an entry of the new home, and gives no such promise.
 
 Each shard's moves are kept among the origins: the generation of the move, and the datacenter. A move applies to all
-keys of the shard that has logged it. If datacenters have different shards, a shard's keys can so have several homes.
+keys of the shard that has logged it. If datacenters have different shards, one shard's keys can have several homes.
 
 Invariant: only a forced move takes a key from another datacenter.
 """

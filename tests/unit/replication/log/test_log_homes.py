@@ -110,7 +110,7 @@ def keys_of_shards(world):
 
 
 def half_moved(*sizes):
-    """Moves the home to dc2 while dc1's second shard is cut off. Also returns a key of each shard of dc1."""
+    """Moves the home to dc2 while dc1's second shard is partitioned. Also returns a key of each shard of dc1."""
     world, _, *others = datacenters((1, 2), *sizes)
     away = world.leader_of(world.shards_by_datacenter["dc1"][1])
     heal = partition(world, [away.member])
@@ -131,7 +131,7 @@ def test_a_forced_move_completes_one_that_a_lost_shard_has_left_unfinished():
 
 
 @pytest.mark.parametrize("target", ["dc1", "dc2", "dc3"])
-def test_a_second_move_takes_no_key_from_a_shard_that_is_cut_off(target):
+def test_a_second_move_takes_no_key_from_a_partitioned_shard(target):
     world, away, (second, third), heal, (_, left) = half_moved((1, 1), (1, 1))
     move(second, "dc3")
     world.run(1)
